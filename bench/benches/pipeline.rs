@@ -92,7 +92,7 @@ impl Server {
             );
             start = end;
         }
-        self.pending.applied(Zxid(self.zxid));
+        self.pending.on_applied(Zxid(self.zxid));
         self.log.clear();
         self.ends.clear();
         assert!(self.pending.is_empty());

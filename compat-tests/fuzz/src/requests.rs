@@ -133,7 +133,7 @@ impl Server {
         assert_eq!(ops::validate(self.zxid, &txn), Ok(()));
         let (_, applied) =
             ops::apply(&mut self.tree, &txn, &mut Unwatched).expect("a valid transaction");
-        self.pending.applied(self.zxid);
+        self.pending.on_applied(self.zxid);
         if written == Written::Extended {
             let _ = keeper::answer(op.code(), body, &txn, &applied);
         }

@@ -9,13 +9,13 @@ use crate::ids::Zxid;
 
 /// The simulator's side of the functions in this module.
 pub trait Simulator: Sync {
-    fn started(&self, handles: &dyn Any);
-    fn applies(&self, after: Zxid, txn: &[u8]);
-    fn exits(&self, why: &dyn Display);
+    fn on_start(&self, handles: &dyn Any);
+    fn on_apply(&self, after: Zxid, txn: &[u8]);
+    fn on_exit(&self, why: &dyn Display);
     fn scaled(&self, size: usize) -> usize;
     fn scaled_tree(&self, bytes: usize) -> usize;
     fn shares_process(&self) -> bool;
-    fn may_preempt(&self, point: PreemptionPoint);
+    fn allow_preemption(&self, point: PreemptionPoint);
     fn feigns_contention(&self) -> bool;
     fn charge(&self, time: Duration);
     fn reached(&self, name: &'static str);
@@ -44,26 +44,26 @@ fn simulator() -> Option<&'static dyn Simulator> {
 
 /// Tells the simulator that the server has loaded its data and created this pipeline.
 #[inline]
-pub fn started(handles: &dyn Any) {
+pub fn on_start(handles: &dyn Any) {
     if let Some(simulator) = simulator() {
-        simulator.started(handles);
+        simulator.on_start(handles);
     }
 }
 
 /// Tells the simulator that the server is about to apply a transaction to a tree that is at the
 /// zxid `after`.
 #[inline]
-pub fn applies(after: Zxid, txn: &[u8]) {
+pub fn on_apply(after: Zxid, txn: &[u8]) {
     if let Some(simulator) = simulator() {
-        simulator.applies(after, txn);
+        simulator.on_apply(after, txn);
     }
 }
 
 /// Tells the simulator that the server is about to exit the process.
 #[inline]
-pub fn exits(why: &dyn Display) {
+pub fn on_exit(why: &dyn Display) {
     if let Some(simulator) = simulator() {
-        simulator.exits(why);
+        simulator.on_exit(why);
     }
 }
 
@@ -97,9 +97,9 @@ pub enum PreemptionPoint {
 
 /// Lets the simulator run another thread first.
 #[inline]
-pub fn may_preempt(point: PreemptionPoint) {
+pub fn allow_preemption(point: PreemptionPoint) {
     if let Some(simulator) = simulator() {
-        simulator.may_preempt(point);
+        simulator.allow_preemption(point);
     }
 }
 

@@ -40,7 +40,7 @@ impl TimeSlice {
     /// Counts one of many small steps, and returns whether the slice is over. Reads the clock only
     /// every few steps, and after a step that `was_long`.
     #[inline]
-    pub fn is_over_after_step(&mut self, was_long: bool) -> bool {
+    pub fn count_step(&mut self, was_long: bool) -> bool {
         self.steps = (self.steps + 1) % STEPS_PER_CLOCK_READ;
         (was_long || self.steps == 0) && self.is_over()
     }
@@ -53,8 +53,7 @@ mod tests {
     #[test]
     fn expired_slice_is_noticed_within_a_few_steps_or_after_a_long_step() {
         let expired = TimeSlice::new(Instant::now(), Duration::ZERO);
-        let steps =
-            |mut slice: TimeSlice, was_long| (1..100).find(|_| slice.is_over_after_step(was_long));
+        let steps = |mut slice: TimeSlice, was_long| (1..100).find(|_| slice.count_step(was_long));
         assert_eq!(steps(expired, false), Some(STEPS_PER_CLOCK_READ));
         assert_eq!(steps(expired, true), Some(1));
         let running = TimeSlice::new(Instant::now(), Duration::from_hours(1));

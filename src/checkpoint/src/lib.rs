@@ -223,12 +223,12 @@ impl Checkpointer<'_> {
             is_verified = is_verified || self.verify(stop);
             charge.resize(self.state.memory_bytes() + worker.batch.memory_bytes());
             is_last = stop.stops_within(worker.due.next_look());
-            worker.round(is_last)?;
+            worker.run_round(is_last)?;
         }
 
         // The last checkpoint may have found damage.
         if !files.is_complete() {
-            worker.round(true)?;
+            worker.run_round(true)?;
         }
 
         if policy.snapshot_at_stop {
@@ -569,7 +569,7 @@ impl<'a> Worker<'a> {
     }
 
     /// Does all that is due. Fails only if the log does.
-    pub(crate) fn round(&mut self, is_last: bool) -> Result<(), StorageError> {
+    pub(crate) fn run_round(&mut self, is_last: bool) -> Result<(), StorageError> {
         let checkpointer = self.checkpointer;
         let Checkpointer { state, log, .. } = checkpointer;
         if !state.is_supported() {

@@ -20,7 +20,7 @@ impl Ages {
 
     /// Returns the zxid up to which the log is older than `age`. `last` is the log's current last
     /// zxid. `by_time` computes the result from the timestamps in the log.
-    pub(crate) fn outdated(
+    pub(crate) fn find_outdated(
         &mut self,
         age: Duration,
         last: Zxid,
@@ -59,7 +59,7 @@ mod tests {
         let mut ages = Ages::new(Zxid(100), begin);
         let mut outdated = |minutes: u64, last, by_time: i64| {
             let now = begin + Duration::from_secs(60 * minutes);
-            ages.outdated(AGE, last, now, || Zxid(by_time))
+            ages.find_outdated(AGE, last, now, || Zxid(by_time))
         };
         assert_eq!(
             outdated(0, Zxid(100), 40),
@@ -86,10 +86,10 @@ mod tests {
         let mut ages = Ages::new(Zxid::ZERO, begin);
         for seconds in 0..20_000 {
             let now = begin + Duration::from_secs(seconds);
-            ages.outdated(AGE, Zxid(seconds as i64), now, || Zxid::ZERO);
+            ages.find_outdated(AGE, Zxid(seconds as i64), now, || Zxid::ZERO);
         }
         assert!(ages.0.len() <= NOTED_MAX as usize + 2, "{}", ages.0.len());
         let now = begin + Duration::from_secs(20_000);
-        assert_eq!(ages.outdated(AGE, Zxid(5), now, || Zxid(3)), Zxid(3));
+        assert_eq!(ages.find_outdated(AGE, Zxid(5), now, || Zxid(3)), Zxid(3));
     }
 }

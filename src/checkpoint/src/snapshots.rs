@@ -126,7 +126,7 @@ impl<'a> Snapshots<'a> {
         let (urgency, due) = if self.files.newest_snapshot() < needed {
             (Urgency::Urgent, Some(AfterSnapshot::Purge))
         } else {
-            (Urgency::Background, self.due())
+            (Urgency::Background, self.take_due())
         };
 
         if due.is_some() || self.is_first_due() {
@@ -253,7 +253,7 @@ impl<'a> Snapshots<'a> {
     }
 
     /// Returns `None` unless a regular or a requested snapshot is due.
-    fn due(&mut self) -> Option<AfterSnapshot> {
+    fn take_due(&mut self) -> Option<AfterSnapshot> {
         let Checkpointer {
             log, checkpoints, ..
         } = self.checkpointer;
@@ -376,7 +376,7 @@ impl<'a> Snapshots<'a> {
             Some(age) => {
                 let by_time = || log.last_before(WallTime::now() - age);
                 self.ages
-                    .outdated(age, log.last_zxid(), Instant::now(), by_time)
+                    .find_outdated(age, log.last_zxid(), Instant::now(), by_time)
             }
         };
 

@@ -178,12 +178,12 @@ pub(super) async fn authenticate(
     xids: &mut Xids,
 ) -> Result<(), Failure> {
     match mechanism {
-        Mechanism::DigestMd5(login) => by_password(connection, login, xids).await,
-        Mechanism::Gssapi(login) => by_ticket(connection, login.clone(), xids).await,
+        Mechanism::DigestMd5(login) => authenticate_by_password(connection, login, xids).await,
+        Mechanism::Gssapi(login) => authenticate_by_ticket(connection, login.clone(), xids).await,
     }
 }
 
-async fn by_ticket(
+async fn authenticate_by_ticket(
     connection: &mut Connection,
     login: Arc<KerberosLogin>,
     xids: &mut Xids,
@@ -213,7 +213,7 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
     Ok(tokio::task::spawn_blocking(work).await?)
 }
 
-async fn by_password(
+async fn authenticate_by_password(
     connection: &mut Connection,
     login: &Login,
     xids: &mut Xids,

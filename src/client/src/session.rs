@@ -421,7 +421,7 @@ impl Session {
         let mut body = frame;
         let header: ReplyHeader = jute::read(&mut body)?;
         match header.xid {
-            NOTIFICATION => self.notified(header.zxid, body),
+            NOTIFICATION => self.on_notification(header.zxid, body),
             AUTH if header.err.is_ok() => Ok(()),
             AUTH => {
                 // An earlier connection's failure is not the reason.
@@ -453,7 +453,7 @@ impl Session {
         }
     }
 
-    fn notified(&mut self, zxid: Zxid, body: &[u8]) -> Result<(), End> {
+    fn on_notification(&mut self, zxid: Zxid, body: &[u8]) -> Result<(), End> {
         let event: WatcherEvent<'_> = jute::from_slice(body)?;
         let path = event.path.or_empty();
         if self.shared.watches.lock().fire(event.kind, path) {
@@ -465,7 +465,7 @@ impl Session {
     fn complete(&self, request: QueuedRequest, mut result: Result<Vec<u8>, ErrorCode>) {
         if let Some(registration) = request.watch {
             let code = result.as_ref().err().copied().unwrap_or(ErrorCode::OK);
-            let removed = self.shared.watches.lock().answered(registration, code);
+            let removed = self.shared.watches.lock().on_response(registration, code);
             for (kind, path) in removed.iter().flatten() {
                 self.emit(KeeperState::SYNC_CONNECTED, *kind, Some(path), Zxid::NONE);
                 // A local removal succeeds even if the connection was lost.

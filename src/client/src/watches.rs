@@ -45,7 +45,7 @@ impl Watches {
 
     /// Updates the watches when a request completes. Returns an event for each kind of watch
     /// removed. A removal that matches no watch fails with `NO_WATCHER`.
-    pub(crate) fn answered(
+    pub(crate) fn on_response(
         &mut self,
         registration: Registration,
         result: ErrorCode,
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     fn add(watches: &mut Watches, kind: WatchKind, path: &str) {
-        let told = watches.answered(Registration::Add(kind, path.to_owned()), ErrorCode::OK);
+        let told = watches.on_response(Registration::Add(kind, path.to_owned()), ErrorCode::OK);
         assert_eq!(told, Ok(Vec::new()));
     }
 
@@ -188,14 +188,14 @@ mod tests {
             local,
         };
         assert_eq!(
-            watches.answered(remove(false), ErrorCode::OK),
+            watches.on_response(remove(false), ErrorCode::OK),
             Err(ErrorCode::NO_WATCHER)
         );
         add(&mut watches, WatchKind::Data, "/a");
         add(&mut watches, WatchKind::Children, "/a");
         let lost = ErrorCode::CONNECTION_LOSS;
-        assert_eq!(watches.answered(remove(false), lost), Ok(Vec::new()));
-        let told = watches.answered(remove(true), lost).unwrap();
+        assert_eq!(watches.on_response(remove(false), lost), Ok(Vec::new()));
+        let told = watches.on_response(remove(true), lost).unwrap();
         let kinds: Vec<EventType> = told.iter().map(|(kind, _)| *kind).collect();
         assert_eq!(
             kinds,

@@ -372,7 +372,7 @@ impl Client {
             _ if is_finishing || state.phase == Phase::New => patience,
             _ => return false,
         };
-        state.output.idle_for(now) >= patience
+        state.output.measure_idle_time(now) >= patience
     }
 
     /// Records a wait that no batch has run into.
@@ -416,7 +416,7 @@ impl Client {
         }
 
         let polled_until = self.outbox.watermark.polled_until().unwrap_or(now);
-        transfer.is_stalled(state.output.sent_bytes(), now, polled_until)
+        transfer.check_stalled(state.output.sent_bytes(), now, polled_until)
     }
 
     /// Why the connection's next request is waiting.
@@ -529,7 +529,7 @@ impl liveness::Connection for Client {
         if state.output.status() != SendStatus::Full {
             return state.keeps_waiting();
         }
-        state.output.made_progress(&*self.sink)
+        state.output.check_progress(&*self.sink)
     }
 }
 

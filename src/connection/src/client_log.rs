@@ -90,7 +90,7 @@ impl Disconnects {
             _ => end,
         };
 
-        expired_while_connected(log, entry, state);
+        log_expiry_while_connected(log, entry, state);
     }
 
     /// Records the outcome of the probes that have one. Call about once a second.
@@ -98,9 +98,9 @@ impl Disconnects {
         let probes = std::mem::take(&mut *self.probes.lock());
         for probe in probes {
             if probe.client.sink.under_way() == 0 {
-                expired_while_connected(log, probe.entry, ConnectionState::Frozen);
+                log_expiry_while_connected(log, probe.entry, ConnectionState::Frozen);
             } else if now >= probe.deadline {
-                expired_while_connected(log, probe.entry, ConnectionState::Unreachable);
+                log_expiry_while_connected(log, probe.entry, ConnectionState::Unreachable);
             } else {
                 self.probes.lock().push(probe);
             }
@@ -108,7 +108,7 @@ impl Disconnects {
     }
 }
 
-fn expired_while_connected(log: &ClientLog, mut entry: ClientLogEntry, state: ConnectionState) {
+fn log_expiry_while_connected(log: &ClientLog, mut entry: ClientLogEntry, state: ConnectionState) {
     if let ClientEvent::Connection(record) = &mut entry.event {
         record.state = state;
     }

@@ -22,7 +22,7 @@ pub struct ClientStats {
 
 impl ClientStats {
     #[inline]
-    pub fn answered(&self, count: u64, latency_ms: i64, zxid: Zxid, now: SessionTime) {
+    pub fn record_response(&self, count: u64, latency_ms: i64, zxid: Zxid, now: SessionTime) {
         self.sent.fetch_add(count, Ordering::Relaxed);
         self.answered.fetch_add(count, Ordering::Relaxed);
         self.last_zxid.store(zxid, Ordering::Relaxed);

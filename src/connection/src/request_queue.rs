@@ -437,7 +437,7 @@ impl RequestQueue {
 
     /// Records that a read that arrived at `came` cost `more` than estimated. Returns true if the
     /// total is now beyond this connection's allowance.
-    pub fn overruns(&mut self, more: usize, came: Instant) -> bool {
+    pub fn charge_overrun(&mut self, more: usize, came: Instant) -> bool {
         let allowance = match self.borrowed {
             Some(_) => OUT_BYTES_HIGH,
             None => READ_BYTES_FREE,

@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | the front of the receive buffer | between two batches | what [`Blocked`] says |
 //! | a batch | by its duration | the CPU |
-//! | the request queue | like the write latency | inferred by `WaitRecorder::queued` |
+//! | the request queue | like the write latency | inferred by `WaitRecorder::record_queued` |
 //! | the send buffer | by the sweep, once a second | the client |
 //!
 //! A pause of the process overrules all of these causes.
@@ -66,7 +66,7 @@ impl<'a> WaitRecorder<'a> {
     /// Ends and begins waits at the front of the receive buffer. A batch has consumed this much of
     /// `input`, and the remainder may be blocked.
     #[cold]
-    pub fn input(
+    pub fn record_input(
         &mut self,
         input: &[u8],
         consumed: usize,
@@ -101,19 +101,19 @@ impl<'a> WaitRecorder<'a> {
     /// Records what a closing connection still waits for. `disk_busy` is the age of a log write
     /// that has not ended.
     pub fn close(&mut self, input: &[u8], limits: &FlowLimits, disk_busy: Duration) {
-        self.input(input, 0, None, limits);
+        self.record_input(input, 0, None, limits);
         if let Some(Waiting::Write {
             since, op, bytes, ..
         }) = self.state.queue.front()
         {
-            self.queued(*since, (op.code(), "", *bytes), disk_busy);
+            self.record_queued(*since, (op.code(), "", *bytes), disk_busy);
         }
     }
 
     /// Records a slow batch of frames. An expensive request ends its time slice, so the last one is
     /// to blame.
     #[cold]
-    pub fn batch(&self, since: Instant, mut frames: &[u8]) {
+    pub fn record_batch(&self, since: Instant, mut frames: &[u8]) {
         while let Ok(Some((_, rest @ [_, ..]))) = jute::frame::split(frames, usize::MAX) {
             frames = rest;
         }
@@ -137,13 +137,13 @@ impl<'a> WaitRecorder<'a> {
             (OpCode::ERROR, Some(requested)) => requested.code(),
             _ => op,
         };
-        self.queued(since, (op, path, txn.len()), Duration::ZERO);
+        self.record_queued(since, (op, path, txn.len()), Duration::ZERO);
     }
 
     /// Records the wait of a write or a sync in the request queue, if that was slow. A local disk
     /// that stalled for half of the time is a sufficient explanation, even on a member: no quorum
     /// of other disks was faster. `disk_busy`: the age of a log write that has not ended.
-    pub fn queued(&self, since: Instant, request: RequestSummary<'_>, disk_busy: Duration) {
+    pub fn record_queued(&self, since: Instant, request: RequestSummary<'_>, disk_busy: Duration) {
         if !self.is_slow(since) {
             return;
         }
@@ -159,7 +159,7 @@ impl<'a> WaitRecorder<'a> {
 
     /// Call periodically. Records a full socket that accepts nothing, with the last operation and
     /// the unsent bytes.
-    pub fn output(&mut self) {
+    pub fn record_output(&mut self) {
         let output = &self.state.output;
         let (sent_bytes, since) = self.state.waits.output;
         if output.status() != SendStatus::Full {

@@ -117,7 +117,7 @@ impl WatchTable for ThreadWatches<'_> {
         let is_contended = marks & mark != 0;
         if !is_contended && let Some(mut table) = shared.table.try_lock() {
             // Lets interleaved threads find the table locked.
-            hooks::may_preempt(PreemptionPoint::BeforeLock);
+            hooks::allow_preemption(PreemptionPoint::BeforeLock);
             return table.watches.add(conn, path, modes);
         }
 

@@ -18,7 +18,7 @@ use crate::client_log::client_entry;
 use crate::handshake::SessionTerms;
 
 /// Completes the handshake of a new session.
-pub fn session_opened(
+pub fn complete_new_session(
     context: &Context,
     client: &Client,
     state: &mut ClientState,

@@ -114,12 +114,12 @@ impl Leases {
 }
 
 impl Grant {
-    pub(crate) fn pinged(&mut self, now: SessionTime) {
+    pub(crate) fn record_ping(&mut self, now: SessionTime) {
         self.pending.push_back(now);
     }
 
     /// Returns when the ping was sent.
-    pub(crate) fn responded(
+    pub(crate) fn record_response(
         &mut self,
         is_waiting: bool,
         is_leased: bool,
@@ -153,7 +153,7 @@ impl Grant {
 }
 
 impl Responses {
-    pub(crate) fn sent(&mut self, now: SessionTime) {
+    pub(crate) fn record_sent(&mut self, now: SessionTime) {
         self.uncovered.push_back(now);
     }
 

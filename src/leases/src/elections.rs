@@ -81,7 +81,7 @@ impl Leases {
         self.reports.clear();
     }
 
-    pub(crate) fn joined(
+    pub(crate) fn on_joined(
         &mut self,
         link: LinkId,
         greeting: LearnerGreeting,

@@ -214,13 +214,13 @@ impl Leases {
             Input::Lead => self.lead(ctx),
             Input::Learn(upstream, terms) => self.learn(upstream, terms, ctx),
             Input::RoleEnded => self.end_role(),
-            Input::Joined(link, greeting) => self.joined(link, greeting, ctx),
+            Input::Joined(link, greeting) => self.on_joined(link, greeting, ctx),
             Input::Left(link) => drop(self.learners.remove(&link)),
             Input::Heartbeat => self.renew_leases(|_, _| true, ctx),
             Input::Ping(link) => {
                 self.spread_touches(ctx);
                 if let Some(learner) = self.learners.get_mut(&link) {
-                    learner.grant.pinged(ctx.now);
+                    learner.grant.record_ping(ctx.now);
                 }
             }
             Input::Touches(link, touches) => self.read_touches(link, touches, ctx),

@@ -38,7 +38,7 @@ impl Leases {
                 ..SessionUpdate::default()
             };
             if is_response {
-                responses.sent(ctx.now);
+                responses.record_sent(ctx.now);
                 let ages = self.reports.iter().map(|(lessee, last)| ReportAge {
                     lessee: *lessee,
                     asked_ms: (ctx.now - last.complete_until).millis_i32(),
@@ -111,7 +111,7 @@ impl Leases {
         };
 
         let is_leased = learner.greeting.is_leased();
-        let asked_at = learner.grant.responded(is_waiting, is_leased, now);
+        let asked_at = learner.grant.record_response(is_waiting, is_leased, now);
         let Some(lessee) = learner.greeting.lessee else {
             return;
         };

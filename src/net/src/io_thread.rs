@@ -52,7 +52,7 @@ thread_local! {
 
 /// Counts a unit of work on this thread, for the spin-or-park policy.
 #[inline]
-pub fn worked() {
+pub fn count_work() {
     WORK.set(WORK.get() + 1);
 }
 

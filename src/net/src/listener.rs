@@ -150,7 +150,7 @@ pub(super) async fn accept(
     loop {
         match listener.accept().await {
             Ok(accepted) => return accepted,
-            Err(error) if trouble.should_log(&error.to_string(), Instant::now()) => {
+            Err(error) if trouble.admit(&error.to_string(), Instant::now()) => {
                 tracing::warn!("cannot accept on the {port} port: {error}");
             }
             Err(_) => {}

@@ -13,7 +13,7 @@ pub trait Quorum: Send + Sync {
     /// `take_proposal`.
     fn propose(&self);
     /// Reports that everything up to `zxid` is on disk.
-    fn durable(&self, zxid: Zxid);
+    fn on_durable(&self, zxid: Zxid);
     /// Whether this server acknowledges what it logs. An observer does not. May be called under the
     /// prep lock.
     fn acknowledges(&self) -> bool;

@@ -54,7 +54,7 @@ impl SessionTracker<'_> {
     #[inline]
     fn touch_session(self, session: &Arc<Session>, now: SessionTime) {
         self.0.context.sessions.touch(session, now);
-        self.0.forwarder.touched(session, now);
+        self.0.forwarder.record_touch(session, now);
     }
 
     /// A member heard the client `age` ago. If the client has moved since, the timeout of its new
@@ -112,7 +112,7 @@ impl SessionTracker<'_> {
         self.0.connections.output.check();
 
         for client in self.0.connections.all() {
-            WaitRecorder::new(context, &client, &mut client.state(), instant).output();
+            WaitRecorder::new(context, &client, &mut client.state(), instant).record_output();
             client.outbox().watermark.ask(now);
 
             if client.is_idle_too_long(instant, idle_timeout) {
@@ -325,7 +325,7 @@ impl SessionTable for SessionTracker<'_> {
         let Some(session) = self.0.context.sessions.get(id) else {
             return false;
         };
-        self.0.forwarder.touched(&session, at);
+        self.0.forwarder.record_touch(&session, at);
         true
     }
 

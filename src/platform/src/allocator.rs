@@ -32,7 +32,7 @@ macro_rules! install_allocator {
         #[cfg(target_os = "linux")]
         #[used]
         #[unsafe(link_section = ".init_array")]
-        static LEAN_HEAP: unsafe extern "C" fn() = $crate::allocator::lean_heap;
+        static LEAN_HEAP: unsafe extern "C" fn() = $crate::allocator::configure_heap;
     };
 }
 
@@ -42,7 +42,7 @@ macro_rules! install_allocator {
 ///
 /// No other thread may run, as before `main`.
 #[doc(hidden)]
-pub unsafe extern "C" fn lean_heap() {
+pub unsafe extern "C" fn configure_heap() {
     #[cfg(linux)]
     // SAFETY: no other thread runs, and these calls have no other precondition.
     unsafe {

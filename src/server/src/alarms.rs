@@ -72,7 +72,7 @@ impl AlarmMonitor {
         alarms.set(AlarmKind::DiskLow, disk_space.warning());
 
         let causes = [
-            self.slow_disk(&status.pipeline, now),
+            self.check_slow_disk(&status.pipeline, now),
             slow_data_dir(data_dir),
         ];
         let slow_disk = causes
@@ -115,8 +115,8 @@ impl AlarmMonitor {
         alarms.set(AlarmKind::NotAMember, member.lack_of_membership());
     }
 
-    fn slow_disk(&mut self, pipeline: &Pipeline, now: Instant) -> Option<String> {
-        let count = self.slow_syncs.recent(self.log.slow_syncs(), now);
+    fn check_slow_disk(&mut self, pipeline: &Pipeline, now: Instant) -> Option<String> {
+        let count = self.slow_syncs.count_recent(self.log.slow_syncs(), now);
         let busy = pipeline.log_busy_for();
         let threshold = self.fsync_threshold;
         let what = if busy >= threshold.max(Duration::from_secs(1)) * SLOW_SYNCS_MIN {
@@ -197,7 +197,7 @@ struct SlowSyncs {
 }
 
 impl SlowSyncs {
-    fn recent(&mut self, total: u64, now: Instant) -> u64 {
+    fn count_recent(&mut self, total: u64, now: Instant) -> u64 {
         if total != self.total {
             self.total = total;
             self.last_at = Some(now);
@@ -228,7 +228,8 @@ mod tests {
         let mut slow = SlowSyncs::default();
         let began = Instant::now();
         let polls = [(0, 1), (50, 3), (100, 3), (110, 3), (111, 4)];
-        let recent = polls.map(|(s, total)| slow.recent(total, began + Duration::from_secs(s)));
+        let recent =
+            polls.map(|(s, total)| slow.count_recent(total, began + Duration::from_secs(s)));
         assert_eq!(recent, [1, 3, 3, 0, 1]);
     }
 

@@ -34,7 +34,7 @@ pub(crate) fn check_with(config: &Config, contexts: &ContextCache) -> Vec<Findin
     if let Err(e) = rules(config) {
         findings.push(Finding::new(Impact::CannotStart, e));
     }
-    of_enforcement(config, &mut findings);
+    check_enforcement(config, &mut findings);
     findings.extend(SessionSecrets::read(config).err());
 
     if let Some(finding) = unavailable_for_sasl(&config.sasl) {
@@ -70,7 +70,7 @@ pub fn of_main_class(class: &str, config: &Config) -> Option<Finding> {
 }
 
 /// Warns of each enforced scheme that a stranger satisfies. A client needs only one of the schemes.
-pub(crate) fn of_enforcement(config: &Config, findings: &mut Vec<Finding>) {
+pub(crate) fn check_enforcement(config: &Config, findings: &mut Vec<Finding>) {
     for name in config.reloadable.enforced_schemes.iter() {
         let why = match name.as_str() {
             scheme::DIGEST => "accepts any invented user and password",

@@ -198,7 +198,7 @@ impl Housekeeper {
             && context.role() == PipelineRole::Leading
         {
             // Another leader may have space. If all members are full, they still serve reads.
-            member.is_out_of_space();
+            member.report_out_of_space();
         }
     }
 }

@@ -106,7 +106,7 @@ fn serve<Stop: Future<Output = ()>>(
 
     // Errors in the configuration come first, because loading the data takes long.
     let rules = rules(config).map_err(ServerError::config)?;
-    findings::logged(|found| findings::of_enforcement(config, found));
+    findings::logged(|found| findings::check_enforcement(config, found));
     let sasl = findings::logged(|found| sasl::accounts(&config.sasl, found))?;
     let secrets = SessionSecrets::read(config).map_err(|found| ServerError::config(found.text))?;
     let settings = Settings {
@@ -129,7 +129,7 @@ fn serve<Stop: Future<Output = ()>>(
     if let Some(mechanism) = sasl.clients {
         sasl_pool::serve(config, mechanism, &pipeline);
     }
-    hooks::started(&(pipeline.clone(), writers.checkpoints.clone()));
+    hooks::on_start(&(pipeline.clone(), writers.checkpoints.clone()));
     let status = Arc::new(Status::new(
         config,
         backup,
@@ -167,15 +167,15 @@ fn serve<Stop: Future<Output = ()>>(
             tracing::info!("serving as a standalone server: {listeners}");
         }
     }
-    systemd.ready(&status);
+    systemd.notify_ready(&status);
 
     runtime.block_on(stop_signal);
     status.is_stopping.store(true, Ordering::Relaxed);
     restart::disable();
-    systemd.stopping();
+    systemd.notify_stopping();
     restart::announce_stop(&config.data_dir);
     if config.audit_enabled {
-        audit::of_server("serverStop", Outcome::Invoked);
+        audit::log_server_operation("serverStop", Outcome::Invoked);
     }
 
     threads.stop();
@@ -232,7 +232,7 @@ async fn join(
 fn audit_start(config: &Config) {
     if config.audit_enabled {
         tracing::info!("ZooKeeper audit is enabled.");
-        audit::of_server("serverStart", Outcome::Success);
+        audit::log_server_operation("serverStart", Outcome::Success);
     } else {
         tracing::info!("ZooKeeper audit is disabled.")
     }

@@ -135,7 +135,7 @@ impl ConfigFile {
             _ => {}
         }
 
-        findings::logged(|found| findings::of_enforcement(&new, found));
+        findings::logged(|found| findings::check_enforcement(&new, found));
         self.status.context.reload(&new.reloadable);
         if let Some(mechanism) = mechanism {
             pipeline.replace_sasl(sasl::client_settings(&new, mechanism));

@@ -40,13 +40,13 @@ impl Notifier {
         Ok(Notifier(Some((sender, reporter))))
     }
 
-    pub(crate) fn ready(&self, status: &Arc<Status>) {
+    pub(crate) fn notify_ready(&self, status: &Arc<Status>) {
         if let Some((sender, _)) = &self.0 {
             let _ = sender.send(status.clone());
         }
     }
 
-    pub(crate) fn stopping(self) {
+    pub(crate) fn notify_stopping(self) {
         if let Some((sender, reporter)) = self.0 {
             drop(sender);
             let _ = reporter.join();

@@ -81,7 +81,7 @@ impl Image {
             }
         }
 
-        tree.restored(self.zxid);
+        tree.finish_restore(self.zxid);
         ops::rebuild_quota_index(&mut tree);
         tree
     }

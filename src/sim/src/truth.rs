@@ -271,7 +271,7 @@ impl ChangeListener for Changes {
         true
     }
 
-    fn changed(&mut self, _zxid: Zxid, change: Change<'_>) {
+    fn on_changed(&mut self, _zxid: Zxid, change: Change<'_>) {
         match change {
             Change::Created { path, parent, .. } => {
                 self.0.push((path.to_owned(), EventType::NODE_CREATED));

@@ -53,7 +53,7 @@ impl Serving {
 
     pub(crate) fn applied(&mut self, zxid: Zxid) {
         if let Some(leader) = &mut self.leader {
-            leader.pending.applied(zxid);
+            leader.pending.on_applied(zxid);
         }
     }
 }

@@ -349,7 +349,7 @@ pub fn warn_or_exit(task: &'static str, error: &StorageError) {
         fatal(error);
     }
     let now = Instant::now();
-    if FILTERS.lock().entry(task).or_default().should_log("", now) {
+    if FILTERS.lock().entry(task).or_default().admit("", now) {
         tracing::warn!("cannot {task}: {}", error.cause());
     }
 }

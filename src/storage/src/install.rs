@@ -49,7 +49,7 @@ impl Files {
     /// Writes a snapshot of a tree that is not the live one. An error changes nothing.
     pub fn stage(&self, tree: &Tree) -> Result<Install, StorageError> {
         let mut install = Install::begin(self, tree)?;
-        SnapshotWriter::whole_file(tree, |bytes| install.staged.write(bytes))?;
+        SnapshotWriter::write_whole_file(tree, |bytes| install.staged.write(bytes))?;
         Ok(install)
     }
 
@@ -57,7 +57,7 @@ impl Files {
     /// must append nothing more.
     pub fn stage_final(&self, tree: &Tree) -> Result<Install, StorageError> {
         let mut install = Install::begin(self, tree)?;
-        SnapshotWriter::whole_final_file(tree, |bytes| install.staged.write(bytes))?;
+        SnapshotWriter::write_whole_final_file(tree, |bytes| install.staged.write(bytes))?;
         install.is_final = true;
         Ok(install)
     }

@@ -47,7 +47,7 @@ pub fn write(record: &AuditRecord) {
 }
 
 /// Logs an operation of the server itself.
-pub fn of_server(operation: &str, outcome: Outcome) {
+pub fn log_server_operation(operation: &str, outcome: Outcome) {
     write(&record(
         &[
             ("user", Some(process_user())),

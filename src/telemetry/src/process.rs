@@ -76,7 +76,7 @@ pub fn host_name() -> String {
 /// Logs `why` and ends the process at once.
 pub fn exit(code: i32, why: &dyn std::fmt::Display) -> ! {
     tracing::error!("Severe unrecoverable error, exiting: {why}");
-    base::hooks::exits(why);
+    base::hooks::on_exit(why);
     end_process(code)
 }
 

@@ -42,14 +42,14 @@ impl Stats {
 
     /// Records `count` responses, the slowest of which took `latency_ms`.
     #[inline]
-    pub fn answered(&self, count: u64, latency_ms: i64) {
+    pub fn record_response(&self, count: u64, latency_ms: i64) {
         self.sent.add(count);
         let sum = latency_ms * count as i64;
         self.latency_ms
             .record_many(sum, latency_ms, latency_ms, count);
     }
 
-    pub fn synced(&self, txns: usize, took: Duration) {
+    pub fn record_fsync(&self, txns: usize, took: Duration) {
         self.metrics.fsynctime.record(took.millis_i64());
         self.metrics.sync_processor_batch_size.record(txns as i64);
         self.stages.sync.record(took.as_micros() as i64);

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{self, Ordering};
 
-use super::interleave::may_preempt;
+use super::interleave::allow_preemption;
 use crate::hooks::PreemptionPoint;
 
 /// Forwards each operation. `Deref` would preempt before the arguments are evaluated, and so never
@@ -11,7 +11,7 @@ macro_rules! operations {
     ($($name:ident($($argument:ident: $type:ty),+) $(-> $result:ty)?;)*) => {$(
         #[inline]
         pub fn $name(&self, $($argument: $type),+) $(-> $result)? {
-            may_preempt(PreemptionPoint::BeforeAtomic);
+            allow_preemption(PreemptionPoint::BeforeAtomic);
             self.0.$name($($argument),+)
         }
     )*};

@@ -55,8 +55,8 @@ pub fn interleave(seed: u64, all: Vec<Box<dyn FnOnce() + Send + '_>>) {
 
 /// Lets the simulator or [`interleave`] run another thread first. Returns whether [`interleave`]
 /// runs this thread.
-pub(super) fn may_preempt(point: PreemptionPoint) -> bool {
-    hooks::may_preempt(point);
+pub(super) fn allow_preemption(point: PreemptionPoint) -> bool {
+    hooks::allow_preemption(point);
     let pass = |turn: &RefCell<Option<Turn>>| {
         let mut turn = turn.borrow_mut();
         *turn = turn.take().and_then(|turn| turn.pass(point));
@@ -68,7 +68,7 @@ pub(super) fn may_preempt(point: PreemptionPoint) -> bool {
 /// Tries the lock until it is free. Returns `None` on a thread that is not run by [`interleave`]
 /// and so locks normally.
 pub(super) fn lock_interleaved<G>(mut try_lock: impl FnMut() -> Option<G>) -> Option<G> {
-    while may_preempt(PreemptionPoint::BeforeLock) {
+    while allow_preemption(PreemptionPoint::BeforeLock) {
         if let Some(guard) = try_lock() {
             return Some(guard);
         }

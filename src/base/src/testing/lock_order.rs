@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::fmt;
 use std::panic::Location;
 
-use super::interleave::may_preempt;
+use super::interleave::allow_preemption;
 #[cfg(feature = "loom")]
 use super::weak_memory::{self, Locked};
 use crate::hooks::PreemptionPoint;
@@ -131,7 +131,7 @@ impl Held {
 impl Drop for Held {
     fn drop(&mut self) {
         self.0.remove();
-        may_preempt(PreemptionPoint::AfterUnlock);
+        allow_preemption(PreemptionPoint::AfterUnlock);
     }
 }
 

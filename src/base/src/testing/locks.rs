@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::WaitTimeoutResult;
 
-use super::interleave::{lock_interleaved, may_preempt};
+use super::interleave::{allow_preemption, lock_interleaved};
 use super::lock_order::{Access, Held};
 #[cfg(feature = "loom")]
 use super::weak_memory::Locked;
@@ -47,7 +47,7 @@ impl<T> Mutex<T> {
 
     #[track_caller]
     pub fn try_lock(&self) -> Option<MutexGuard<'_, T>> {
-        may_preempt(PreemptionPoint::BeforeLock);
+        allow_preemption(PreemptionPoint::BeforeLock);
         // Simulated clients are too few to collide at the watch table, and would never queue a
         // watch.
         if self.rank == Rank::Watchers && hooks::feigns_contention() {
@@ -65,7 +65,7 @@ impl<T> Mutex<T> {
 
     #[track_caller]
     pub fn try_lock_until(&self, deadline: Instant) -> Option<MutexGuard<'_, T>> {
-        may_preempt(PreemptionPoint::BeforeLock);
+        allow_preemption(PreemptionPoint::BeforeLock);
         let inner = self.inner.try_lock_until(deadline)?;
         let held = Held::new::<T>(self.rank, Access::Exclusive);
         Some(Guard { inner, held })
@@ -104,7 +104,7 @@ impl<T> RwLock<T> {
 
     #[track_caller]
     pub fn try_read(&self) -> Option<RwLockReadGuard<'_, T>> {
-        may_preempt(PreemptionPoint::BeforeLock);
+        allow_preemption(PreemptionPoint::BeforeLock);
         let inner = self.inner.try_read()?;
         let held = Held::new::<T>(self.rank, Access::Shared);
         Some(Guard { inner, held })

@@ -94,7 +94,7 @@ impl Standalone {
         }
     }
 
-    pub(super) fn round(&self) {
+    pub(super) fn run_round(&self) {
         self.round_after(Duration::ZERO);
     }
 
@@ -103,7 +103,7 @@ impl Standalone {
         let checkpointer = self.checkpointer();
         let mut worker = Worker::new(&checkpointer, &self.stop, self.policy);
         worker.snapshots.daily_at -= uptime;
-        worker.round(false).unwrap();
+        worker.run_round(false).unwrap();
     }
 
     /// Runs the checkpoint thread of a server that is stopping.
@@ -114,13 +114,13 @@ impl Standalone {
 
     pub(super) fn checkpoint(&self) -> i64 {
         self.checkpoints.request_checkpoint();
-        self.round();
+        self.run_round();
         self.state.durable_zxid().0
     }
 
     pub(super) fn snapshot(&self) {
         self.checkpoints.request_snapshot(AfterSnapshot::Purge);
-        self.round();
+        self.run_round();
     }
 
     pub(super) fn has_alarm(&self) -> bool {
@@ -287,7 +287,7 @@ fn installed_tree_gets_a_state_without_the_old_znodes() {
     server.change(300);
     server.checkpoint();
     let mut other = Tree::new(true);
-    other.restored(Zxid(1000));
+    other.finish_restore(Zxid(1000));
     let install = server.state.files().stage(&other).unwrap();
     let mut log = server.writer.take().unwrap();
     replace::install(
@@ -298,7 +298,7 @@ fn installed_tree_gets_a_state_without_the_old_znodes() {
         &mut log,
     )
     .unwrap();
-    server.round();
+    server.run_round();
     assert!(!server.has_alarm());
     drop(log);
     assert_eq!(server.restart().state.durable_zxid(), Zxid(1000));

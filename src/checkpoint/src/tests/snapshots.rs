@@ -41,7 +41,7 @@ fn snapshot_is_due_by_count_or_size_only_if_set() {
         };
         for _ in 0..5 {
             server.write(Write::SetData, "/", &[1; 1000]);
-            server.round();
+            server.run_round();
         }
         assert_eq!(snapshots(&server), expected);
         assert!(!server.has_alarm());
@@ -109,7 +109,7 @@ fn each_start_writes_one_snapshot_and_purges_nothing() {
         server.policy.log_end_at_start = server.log.last_zxid();
         server.policy.retained_age = Some(Duration::ZERO);
         for _ in 0..2 {
-            server.round();
+            server.run_round();
             server.change(1);
         }
     }
@@ -141,7 +141,7 @@ fn stop_writes_a_checkpoint_but_no_ordinary_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let mut server = Standalone::at(dir.path());
     server.policy.snapshot_txns = Some(1);
-    server.round();
+    server.run_round();
     server.change(10);
     server.stop();
     assert_eq!(snapshots(&server), [0]);
@@ -262,7 +262,7 @@ fn emptied_files_are_replaced_by_a_snapshot_and_writes_continue() {
         let dir = tempfile::tempdir().unwrap();
         let server = with_history(dir.path());
         fs::write(dir.path().join("version-2").join(name), b"").unwrap();
-        server.round();
+        server.run_round();
         assert!(server.has_alarm(), "{name}");
         assert_eq!(snapshots(&server).pop(), Some(0x300), "{name}");
         server.change(10);
@@ -279,7 +279,7 @@ fn damage_that_a_start_skips_is_replaced_by_a_snapshot() {
     file.write_all_at(b"damage", 5000).unwrap();
     let server = Standalone::at(dir.path());
     server.state.files().verify(Zxid(0x300), || true).unwrap();
-    server.round();
+    server.run_round();
     assert!(server.has_alarm() && !path.exists());
     assert_eq!(server.log.purged_zxid(), Zxid(0x200));
     assert_eq!(snapshots(&server).pop(), Some(0x300));
@@ -306,12 +306,12 @@ fn tight_disk_runs_without_a_state_until_there_is_space() {
         disk.leave(6 * MIB);
         for _ in 0..2 {
             server.change(300);
-            server.round();
+            server.run_round();
             assert!(!disk.dir.path().join("ferrokeeper/state/db").exists());
             assert_eq!(server.pipeline.tree().checkpoint_bytes(), 0);
         }
         disk.leave_all();
-        server.round();
+        server.run_round();
         assert!(!server.has_alarm());
         assert_eq!(server.restart().state.durable_zxid(), Zxid(901));
     });
@@ -329,7 +329,7 @@ fn full_disk_keeps_a_state_that_is_the_only_complete_copy() {
         assert_eq!(server.checkpoint(), 3);
         std::fs::remove_file(disk.dir.path().join("version-2/snapshot.0")).unwrap();
         disk.leave(MIB);
-        server.round();
+        server.run_round();
         assert!(server.state.is_empty() && server.has_alarm());
         assert_eq!(server.restart().state.durable_zxid(), Zxid(3));
     });
@@ -344,7 +344,7 @@ fn overwrites_never_fill_the_disk() {
         let data = large_value();
         for n in 0..30 {
             assert!(server.write(Write::SetData, "/", &data), "{n}");
-            server.round();
+            server.run_round();
         }
         assert!(!server.has_alarm());
         server.restart();
@@ -363,13 +363,13 @@ fn writes_resume_on_a_full_disk_after_some_deletes() {
                 data_log_dir: disks[usize::from(has_log_disk)].dir.path().to_owned(),
                 ..StorageConfig::new(disks[0].dir.path())
             });
-            server.round();
+            server.run_round();
             let data = large_value();
             let mut count = 0;
             while server.write(Write::Create, &format!("/{count}"), &data) {
                 count += 1;
                 if !is_busy {
-                    server.round();
+                    server.run_round();
                 }
             }
             let case = format!("{count} znodes, {is_busy} {has_log_disk}");
@@ -383,7 +383,7 @@ fn writes_resume_on_a_full_disk_after_some_deletes() {
             for n in 0..4 {
                 assert!(server.write(Write::Delete, &format!("/{n}"), &[]), "{case}");
             }
-            server.round();
+            server.run_round();
             assert!(server.write(Write::Create, "/again", &data), "{case}");
             assert!(!server.has_alarm(), "{case}");
         }
@@ -399,10 +399,10 @@ fn vanished_files_wait_for_disk_space() {
         server.state.discard().unwrap();
         fs::remove_dir_all(disk.dir.path().join("version-2")).unwrap();
         disk.leave(0);
-        server.round();
+        server.run_round();
         assert!(server.has_alarm() && snapshots(&server).is_empty());
         disk.leave_all();
-        server.round();
+        server.run_round();
         server.change(10);
         assert_eq!(server.restart().log.last_zxid(), Zxid(0x30a));
     });

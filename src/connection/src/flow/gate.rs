@@ -192,7 +192,7 @@ impl Gate {
     /// Wakes the handshakes that wait for this zxid. Call after applying, once the tree is
     /// unlocked.
     #[inline]
-    pub fn applied(&self, zxid: Zxid) {
+    pub fn on_applied(&self, zxid: Zxid) {
         if zxid >= self.awaited_zxid.load(Ordering::Relaxed) {
             self.awaited_zxid.swap(Zxid::MAX, Ordering::Relaxed);
             self.wake_all();

@@ -146,7 +146,7 @@ impl Transfer {
     /// Call periodically. Sent bytes count too, because a client may have to read responses before
     /// its request is read. The time after `polled_until` does not count, because input may be
     /// waiting for a busy thread.
-    pub(crate) fn is_stalled(
+    pub(crate) fn check_stalled(
         &mut self,
         sent_bytes: u64,
         now: SessionTime,
@@ -193,11 +193,11 @@ mod tests {
     fn trickle_is_a_stall_but_a_busy_thread_is_not() {
         let at = |timeouts: u32| SessionTime::ZERO + timeouts * STALL_TIMEOUT;
         let mut transfer = Transfer::default();
-        assert!(!transfer.is_stalled(0, at(0), at(0)));
+        assert!(!transfer.check_stalled(0, at(0), at(0)));
         transfer.received_bytes += PROGRESS_BYTES_MIN;
-        assert!(!transfer.is_stalled(0, at(1), at(1)));
+        assert!(!transfer.check_stalled(0, at(1), at(1)));
         transfer.received_bytes += 1;
-        assert!(!transfer.is_stalled(0, at(9), at(1)));
-        assert!(transfer.is_stalled(0, at(9), at(2)));
+        assert!(!transfer.check_stalled(0, at(9), at(1)));
+        assert!(transfer.check_stalled(0, at(9), at(2)));
     }
 }

@@ -113,9 +113,9 @@ fn a_handshake_is_woken_although_it_registers_while_another_is_woken() {
         gate.register(ConnId(2), Some(Zxid(1)), Waker::noop());
         let woken = Arc::<Woken>::default();
         let register = || gate.register(CONN, Some(Zxid(2)), &woken.clone().into());
-        let apply = || gate.applied(Zxid(1));
+        let apply = || gate.on_applied(Zxid(1));
         interleave(seed, vec![Box::new(register), Box::new(apply)]);
-        gate.applied(Zxid(2));
+        gate.on_applied(Zxid(2));
         assert!(woken.take(), "seed {seed}");
     }
 }

@@ -113,7 +113,7 @@ impl Pacer {
             grants.admission = None;
             grants.cpu = CpuShare::Free;
             if let Some(waited) = &mut grants.throttled {
-                waited.consumed(consumed);
+                waited.consume(consumed);
             }
         }
     }
@@ -206,9 +206,9 @@ impl Pacer {
     }
 
     /// Records input that arrived during a wait, because the throttle judges requests by their age.
-    pub fn arrived(&mut self, bytes: usize) {
+    pub fn record_arrival(&mut self, bytes: usize) {
         if let Some(waited) = &mut self.grants.throttled {
-            waited.arrived(bytes, Instant::now());
+            waited.record_arrival(bytes, Instant::now());
         }
     }
 }

@@ -176,7 +176,7 @@ impl Waited {
         }
     }
 
-    pub fn arrived(&mut self, bytes: usize, now: Instant) {
+    pub fn record_arrival(&mut self, bytes: usize, now: Instant) {
         let is_full = self.arrivals.len() >= ARRIVALS_MAX;
         match self.arrivals.back_mut() {
             Some(last) if is_full => *last = (last.0 + bytes, now),
@@ -185,7 +185,7 @@ impl Waited {
     }
 
     /// Removes the oldest `bytes`.
-    pub fn consumed(&mut self, mut bytes: usize) {
+    pub fn consume(&mut self, mut bytes: usize) {
         while let Some(first) = self.arrivals.front_mut() {
             if first.0 > bytes {
                 first.0 -= bytes;
@@ -371,8 +371,8 @@ mod tests {
         let at = |ms| Duration::from_millis(ms);
         let began = Instant::now();
         let mut waited = Waited::new(10, began);
-        waited.arrived(5, began + at(100));
-        waited.arrived(5, began + at(200));
+        waited.record_arrival(5, began + at(100));
+        waited.record_arrival(5, began + at(200));
         let now = began + at(1000);
         for (end, age) in [
             (1, 1000),
@@ -384,12 +384,12 @@ mod tests {
         ] {
             assert_eq!(waited.age(end, now), at(age), "{end}");
         }
-        waited.consumed(12);
+        waited.consume(12);
         assert_eq!(waited.age(3, now), at(900));
         assert_eq!(waited.age(4, now), at(800));
-        waited.consumed(3);
+        waited.consume(3);
         assert_eq!(waited.age(1, now), at(800));
-        waited.consumed(100);
+        waited.consume(100);
         assert_eq!(waited.age(1, now), at(0));
     }
 
@@ -398,7 +398,7 @@ mod tests {
         let began = Instant::now();
         let mut waited = Waited::new(1, began);
         for ms in 0..1000 {
-            waited.arrived(1, began + Duration::from_millis(ms));
+            waited.record_arrival(1, began + Duration::from_millis(ms));
         }
         assert_eq!(waited.arrivals.len(), ARRIVALS_MAX);
         let now = began + Duration::from_millis(999);

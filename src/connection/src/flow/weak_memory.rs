@@ -144,9 +144,9 @@ fn handshake_that_registers_under_the_trees_lock_is_woken() {
             Poll::Pending
         };
         is_ready_or_woken(&shared, poll, |(gate, tree)| {
-            gate.applied(Zxid(1));
+            gate.on_applied(Zxid(1));
             *tree.lock() = Zxid(2);
-            gate.applied(Zxid(2));
+            gate.on_applied(Zxid(2));
         })
     });
 }

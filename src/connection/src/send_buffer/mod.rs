@@ -62,9 +62,9 @@ pub struct SendBuffer {
     /// unsent.
     response_bytes: usize,
     sent_bytes: u64,
-    /// `sent_bytes` and [`Sink::under_way`] at the last call of [`SendBuffer::made_progress`].
+    /// `sent_bytes` and [`Sink::under_way`] at the last call of [`SendBuffer::check_progress`].
     last_progress: (u64, usize),
-    /// The first call of [`SendBuffer::idle_for`] since bytes were last sent.
+    /// The first call of [`SendBuffer::measure_idle_time`] since bytes were last sent.
     idle_since: Option<Instant>,
     /// Set if the client uses 64-bit xids.
     pub xid64: Option<Box<Xid64>>,
@@ -266,13 +266,13 @@ impl SendBuffer {
     }
 
     /// Whether the client has received anything since the last call.
-    pub(crate) fn made_progress(&mut self, sink: &dyn Sink) -> bool {
+    pub(crate) fn check_progress(&mut self, sink: &dyn Sink) -> bool {
         let now = (self.sent_bytes, sink.under_way());
         std::mem::replace(&mut self.last_progress, now) != now
     }
 
     /// For how long no bytes were sent. Call periodically: sending does not read the clock.
-    pub(crate) fn idle_for(&mut self, now: Instant) -> Duration {
+    pub(crate) fn measure_idle_time(&mut self, now: Instant) -> Duration {
         now - *self.idle_since.get_or_insert(now)
     }
 

@@ -16,7 +16,7 @@ pub fn apply<'a>(
 ) -> Result<(TxnHeader, Applied<'a>), jute::Error> {
     let mut body = bytes;
     let header: TxnHeader = jute::read(&mut body)?;
-    hooks::applies(tree.applied_zxid(), bytes);
+    hooks::on_apply(tree.applied_zxid(), bytes);
 
     let mut cx = Apply {
         tree,

@@ -33,12 +33,12 @@ pub enum Change<'a> {
 pub trait ChangeListener {
     /// Returns false if there are no watches, in which case changes need not be reported.
     fn is_watching(&self) -> bool;
-    fn changed(&mut self, zxid: Zxid, change: Change<'_>);
+    fn on_changed(&mut self, zxid: Zxid, change: Change<'_>);
     /// A znode was created, set or deleted. This and the next two callbacks are invoked even if
     /// there are no watches.
-    fn written(&mut self, _path: &str, _data_bytes: usize) {}
-    fn ttl_node_created(&mut self) {}
-    fn ttl_node_deleted(&mut self) {}
+    fn on_written(&mut self, _path: &str, _data_bytes: usize) {}
+    fn on_ttl_node_created(&mut self) {}
+    fn on_ttl_node_deleted(&mut self) {}
 }
 
 /// A no-op listener, for log replay.
@@ -49,7 +49,7 @@ impl ChangeListener for Unwatched {
         false
     }
 
-    fn changed(&mut self, _zxid: Zxid, _change: Change<'_>) {}
+    fn on_changed(&mut self, _zxid: Zxid, _change: Change<'_>) {}
 }
 
 /// The result of a transaction, for the client that requested it.
@@ -85,8 +85,9 @@ pub(super) struct Apply<'t, O: ChangeListener> {
 }
 
 impl<O: ChangeListener> Apply<'_, O> {
-    pub(super) fn created(&mut self, id: NodeId, path: &str) {
-        self.listener.written(path, self.tree.node(id).data_len());
+    pub(super) fn on_created(&mut self, id: NodeId, path: &str) {
+        self.listener
+            .on_written(path, self.tree.node(id).data_len());
         if !self.listener.is_watching() {
             return;
         }
@@ -101,14 +102,16 @@ impl<O: ChangeListener> Apply<'_, O> {
             parent: path::shown(parent),
             parent_acl: self.tree.acl(parent_node),
         };
-        self.listener.changed(self.zxid, change);
+        self.listener.on_changed(self.zxid, change);
     }
 
-    pub(super) fn data_changed(&mut self, id: NodeId, path: &str) {
-        self.listener.written(path, self.tree.node(id).data_len());
+    pub(super) fn on_data_changed(&mut self, id: NodeId, path: &str) {
+        self.listener
+            .on_written(path, self.tree.node(id).data_len());
         if self.listener.is_watching() {
             let acl = self.tree.acl(self.tree.node(id));
-            self.listener.changed(self.zxid, Change::Data { path, acl });
+            self.listener
+                .on_changed(self.zxid, Change::Data { path, acl });
         }
     }
 
@@ -150,12 +153,12 @@ impl<O: ChangeListener> Apply<'_, O> {
             .is_watching()
             .then(|| self.tree.acl(node).clone());
 
-        self.listener.written(path, 0);
+        self.listener.on_written(path, 0);
         if let Kind::Ttl(_) = self.tree.kind(node) {
-            self.listener.ttl_node_deleted();
+            self.listener.on_ttl_node_deleted();
         }
         self.tree.delete_with_path(id, path, self.zxid);
-        quota::deleted(self.tree, path, data_len);
+        quota::on_deleted(self.tree, path, data_len);
 
         if let Some(acl) = &watched_acl {
             let change = Change::Deleted {
@@ -164,7 +167,7 @@ impl<O: ChangeListener> Apply<'_, O> {
                 parent: path::shown(path::parent_of(path)),
                 parent_acl: self.tree.acl(self.tree.node(parent)),
             };
-            self.listener.changed(self.zxid, change);
+            self.listener.on_changed(self.zxid, change);
         }
     }
 }

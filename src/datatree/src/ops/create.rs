@@ -133,7 +133,7 @@ pub(super) fn check(
     let node = ChangeRecord::new_node(kind, acl, data_len, ctx.zxid, ctx.time);
     bytes += node.memory_bytes(path);
     ctx.record_change(path, node, Effect::Data(data));
-    ctx.pending.resizes_tree(0, bytes);
+    ctx.pending.record_resize(0, bytes);
     Ok(op)
 }
 
@@ -267,10 +267,10 @@ pub(super) fn apply<'a>(
 
     // Take the stat first: the next step overwrites the data of a quota stats znode.
     let stat = (op != OpCode::CREATE).then(|| cx.tree.stat(cx.tree.node(id)));
-    quota::created(cx.tree, path, new.data.as_bytes());
-    cx.created(id, path);
+    quota::on_created(cx.tree, path, new.data.as_bytes());
+    cx.on_created(id, path);
     if op == OpCode::CREATE_TTL {
-        cx.listener.ttl_node_created();
+        cx.listener.on_ttl_node_created();
     }
 
     Ok(match stat {

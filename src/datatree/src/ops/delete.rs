@@ -83,7 +83,7 @@ pub(super) fn record_change(
 
     let bytes = node.memory_bytes(path);
     ctx.record_change(path, node, Effect::Gone);
-    ctx.pending.resizes_tree(bytes, 0);
+    ctx.pending.record_resize(bytes, 0);
 
     put(out, path);
     Ok(())

@@ -129,7 +129,7 @@ impl Rules {
     }
 
     /// Exceeding a soft limit only logs a rate-limited warning.
-    fn soft_quota_exceeded(&self, path: &str, exceeded: &Exceeded, now: WallTime) {
+    fn warn_of_soft_quota(&self, path: &str, exceeded: &Exceeded, now: WallTime) {
         const PAUSE: Duration = Duration::from_secs(1);
         if self.quota_warnings.is_due(now, PAUSE) {
             tracing::warn!("{}", exceeded.message(path));

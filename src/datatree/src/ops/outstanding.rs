@@ -258,7 +258,7 @@ impl Pending {
     }
 
     /// Records that the last change replaces `old` bytes of the tree's content with `new` bytes.
-    pub(crate) fn resizes_tree(&mut self, old: usize, new: usize) {
+    pub(crate) fn record_resize(&mut self, old: usize, new: usize) {
         self.added_bytes += new as isize - old as isize;
     }
 
@@ -271,7 +271,7 @@ impl Pending {
     /// The bytes that all outstanding changes will add to the tree's content.
     pub(crate) fn tree_growth(&mut self, tree: &Tree) -> isize {
         // Some of the changes may already have been applied.
-        self.applied(tree.applied_zxid());
+        self.on_applied(tree.applied_zxid());
         let oldest = self.changes.front();
         oldest.map_or(0, |oldest| self.added_bytes - oldest.added_before)
     }
@@ -323,7 +323,7 @@ impl Pending {
     }
 
     /// Drops the changes up to `zxid`. Call once the tree has applied them.
-    pub fn applied(&mut self, zxid: Zxid) {
+    pub fn on_applied(&mut self, zxid: Zxid) {
         while self.changes.front().is_some_and(|first| first.zxid <= zxid)
             && let Some(outstanding) = self.changes.pop_front()
         {
@@ -380,7 +380,7 @@ impl Pending {
     /// The number of ephemerals that a session will have, and the total length of their paths.
     pub fn ephemerals_size(&mut self, tree: &Tree, session: SessionId) -> (usize, usize) {
         // Some of the changes may already have been applied.
-        self.applied(tree.applied_zxid());
+        self.on_applied(tree.applied_zxid());
         let (count, bytes) = tree.ephemerals_size(session);
         let (more, more_bytes) = self.growth.get(&session).copied().unwrap_or_default();
         (
@@ -562,7 +562,7 @@ mod tests {
         pending.roll_back();
         assert_eq!((version(&pending, &tree), pending.len()), (11, 1));
         assert_eq!(pending.digest(&tree), digest);
-        pending.applied(Zxid(1));
+        pending.on_applied(Zxid(1));
         assert_eq!(version(&pending, &tree), 0);
     }
 
@@ -573,13 +573,13 @@ mod tests {
         for zxid in 1..=3 {
             outstanding(&mut pending, &tree, zxid, 10 + zxid as i32);
         }
-        pending.applied(Zxid(2));
+        pending.on_applied(Zxid(2));
         assert_eq!((version(&pending, &tree), pending.len()), (13, 1));
         pending.begin();
         outstanding(&mut pending, &tree, 4, 14);
         pending.roll_back();
         assert_eq!(version(&pending, &tree), 13);
-        pending.applied(Zxid(3));
+        pending.on_applied(Zxid(3));
         assert!(pending.is_empty());
         assert_eq!(version(&pending, &tree), 0);
     }
@@ -592,7 +592,7 @@ mod tests {
             outstanding(&mut pending, &tree, zxid, 11);
             pending.free_spare_buffers();
             assert_eq!(version(&pending, &tree), 11);
-            pending.applied(Zxid(zxid));
+            pending.on_applied(Zxid(zxid));
             pending.free_spare_buffers();
             assert_eq!(pending.changes.capacity(), 0);
             assert!(pending.spare_paths.is_empty());

@@ -116,12 +116,12 @@ fn check(ctx: &WriteContext<'_>, path: &str, count: i64, bytes: i64) -> Result<(
                 .increment(namespace(path));
             return Err(ErrorCode::QUOTA_EXCEEDED);
         }
-        ctx.rules.soft_quota_exceeded(limited, &exceeded, ctx.time);
+        ctx.rules.warn_of_soft_quota(limited, &exceeded, ctx.time);
     }
     Ok(())
 }
 
-pub(super) fn created(tree: &mut Tree, path: &str, data: Option<&[u8]>) {
+pub(super) fn on_created(tree: &mut Tree, path: &str, data: Option<&[u8]>) {
     if let Some(limited) = limited_path(path) {
         tree.quotas.mark(limited);
     } else if let Some(tracked) = tracked_path(path) {
@@ -132,7 +132,7 @@ pub(super) fn created(tree: &mut Tree, path: &str, data: Option<&[u8]>) {
     }
 }
 
-pub(super) fn deleted(tree: &mut Tree, path: &str, data_len: usize) {
+pub(super) fn on_deleted(tree: &mut Tree, path: &str, data_len: usize) {
     if tree.quotas.is_empty() {
         return;
     }
@@ -142,7 +142,7 @@ pub(super) fn deleted(tree: &mut Tree, path: &str, data_len: usize) {
     charge(tree, path, -1, -(data_len as i64));
 }
 
-pub(super) fn changed(tree: &mut Tree, path: &str, old_len: usize, new_len: usize) {
+pub(super) fn on_changed(tree: &mut Tree, path: &str, old_len: usize, new_len: usize) {
     if !tree.quotas.is_empty() {
         charge(tree, path, 0, new_len as i64 - old_len as i64);
     }

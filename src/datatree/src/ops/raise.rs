@@ -111,7 +111,7 @@ fn counter(
     node.stat.pzxid = ctx.zxid;
     ctx.record_change(path, node, Effect::StatFields);
     if is_first_child {
-        ctx.pending.resizes_tree(0, usage::dir_bytes(path.len()));
+        ctx.pending.record_resize(0, usage::dir_bytes(path.len()));
     }
     Ok(OpCode::MULTI)
 }

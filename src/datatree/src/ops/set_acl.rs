@@ -30,7 +30,7 @@ pub(super) fn check(
     let bytes = ctx.tree.new_acl_bytes(&acl);
     node.acl = acl;
     ctx.record_change(path, node, Effect::StatFields);
-    ctx.pending.resizes_tree(0, bytes);
+    ctx.pending.record_resize(0, bytes);
     Ok(OpCode::SET_ACL)
 }
 

@@ -33,7 +33,7 @@ pub(super) fn check(
     put(out, &node.stat.version);
 
     ctx.record_change(path, node, Effect::Data(request.data.as_bytes()));
-    ctx.pending.resizes_tree(old_bytes, new_bytes);
+    ctx.pending.record_resize(old_bytes, new_bytes);
     Ok(OpCode::SET_DATA)
 }
 
@@ -50,8 +50,8 @@ pub(super) fn apply<'a>(
     let old_len = cx.tree.node(id).data_len();
     cx.tree
         .set_data(id, txn.data.as_bytes(), txn.version, cx.zxid, cx.time);
-    quota::changed(cx.tree, path, old_len, txn.data.or_empty().len());
+    quota::on_changed(cx.tree, path, old_len, txn.data.or_empty().len());
 
-    cx.data_changed(id, path);
+    cx.on_data_changed(id, path);
     Ok(Applied::Stat(cx.tree.stat(cx.tree.node(id))))
 }

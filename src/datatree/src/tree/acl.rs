@@ -193,7 +193,7 @@ impl AclTable {
     }
 
     /// Call after all nodes are loaded. Frees unreferenced ids.
-    pub(super) fn restored(&mut self) {
+    pub(super) fn finish_restore(&mut self) {
         for index in 1..self.slots.len() {
             if self.slots[index].as_ref().is_some_and(|s| s.nodes == 0) {
                 self.drop_list(index as u32);
@@ -268,7 +268,7 @@ mod tests {
         table.restore(1, list("a"));
         table.restore(2, list("a"));
         assert!(table.take_id(2));
-        table.restored();
+        table.finish_restore();
         assert_eq!(table.take(list("a")), 2);
         table.release(2);
         table.release(2);

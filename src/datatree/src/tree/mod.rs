@@ -143,7 +143,7 @@ impl Tree {
         // The root's ACL also guards the AdminServer's access to the data on disk.
         let nobody = AclList::from([crate::auth::AclEntry::world(0)]);
         tree.set_acl(NodeId::ROOT, nobody, 0);
-        tree.restored(zxid);
+        tree.finish_restore(zxid);
         tree.is_placeholder = true;
         tree
     }

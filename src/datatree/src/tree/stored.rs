@@ -229,8 +229,8 @@ impl Tree {
 
     /// Completes the loading of a tree at `zxid`: frees unused ACLs, and marks everything clean.
     /// Call after restoring the last node, before replaying the log.
-    pub fn restored(&mut self, zxid: Zxid) {
-        self.acls.restored();
+    pub fn finish_restore(&mut self, zxid: Zxid) {
+        self.acls.finish_restore();
         self.forget_changes();
         self.set_last_zxid(zxid);
     }
@@ -331,7 +331,7 @@ mod tests {
             ..StoredNode::default()
         };
         tree.restore_node("/", root).unwrap();
-        tree.restored(Zxid(1));
+        tree.finish_restore(Zxid(1));
         assert_eq!(*tree.acl(tree.get("/").unwrap()), list);
     }
 }

@@ -86,7 +86,7 @@ pub(super) async fn run(
     // The peer may still be running, and may have missed the last message.
     let is_cut_off = matches!(&ended, Some(Err(error)) if error.kind() == io::ErrorKind::TimedOut);
     if is_cut_off && shared.configs.lock().is_listed(peer) {
-        dial::configured(shared, peer);
+        dial::dial_configured(shared, peer);
     }
 }
 

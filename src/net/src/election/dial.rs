@@ -68,7 +68,7 @@ impl Address for Target {
 
 /// Dials a member, retrying for up to `TRIED_FOR`. An election resends messages with growing
 /// backoff, so without these retries members would find each other only long after they are back.
-pub(super) fn configured(shared: Arc<Shared>, peer: ServerId) {
+pub(super) fn dial_configured(shared: Arc<Shared>, peer: ServerId) {
     if !shared.configs.lock().is_listed(peer) {
         tracing::warn!("no election address of server {peer} is known");
         return;
@@ -158,7 +158,7 @@ async fn attempt(shared: &Arc<Shared>, peer: ServerId, targets: &[Target]) -> bo
         match greeted.await {
             Ok(stream) if peer < shared.config.id => {
                 tracing::debug!("election connection to server {peer} at {address}");
-                shared.connected(peer, stream, BytesMut::new());
+                shared.adopt_connection(peer, stream, BytesMut::new());
                 return true;
             }
             // The peer's id is larger, so the peer closes its connection and dials back. Without
@@ -174,7 +174,7 @@ async fn attempt(shared: &Arc<Shared>, peer: ServerId, targets: &[Target]) -> bo
     }
 
     let why = failures.join(", ");
-    let should_log = |trouble: &mut RepeatFilter| trouble.should_log(&why, Instant::now());
+    let should_log = |trouble: &mut RepeatFilter| trouble.admit(&why, Instant::now());
     if shared.peers.lock().trouble(peer).is_some_and(should_log) {
         tracing::warn!("server {peer} cannot be reached, retrying: election address {why}");
     }

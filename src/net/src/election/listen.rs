@@ -62,7 +62,7 @@ impl OwnAddress {
         let resolved = names::look_up_address(address).await;
         let bound = resolved.and_then(|resolved| listener::for_members(&resolved, config.family));
         self.listener = Some(bound.inspect_err(|error| {
-            if self.trouble.should_log(&error.to_string(), Instant::now()) {
+            if self.trouble.admit(&error.to_string(), Instant::now()) {
                 tracing::warn!(
                     "cannot listen on the election address {address}, retrying: {error}"
                 );
@@ -134,7 +134,7 @@ async fn run(shared: Arc<Shared>, listener: Listener) {
                     io::ErrorKind::TimedOut => "timed out waiting for the handshake".to_owned(),
                     _ => error.to_string(),
                 };
-                if shared.refusals.lock().is_new(remote.ip(), &why) {
+                if shared.refusals.lock().note_if_new(remote.ip(), &why) {
                     tracing::warn!("closing the election connection of {remote}: {why}");
                 }
             }
@@ -151,7 +151,7 @@ impl Refusals {
     const MEMORY: Duration = Duration::from_mins(1);
     const COUNT_MAX: usize = 64;
 
-    fn is_new(&mut self, source: IpAddr, why: &str) -> bool {
+    fn note_if_new(&mut self, source: IpAddr, why: &str) -> bool {
         self.0.retain(|_, at| at.elapsed() < Self::MEMORY);
         let key = (source, why.to_owned());
         let is_new = !self.0.contains_key(&key);
@@ -208,11 +208,11 @@ async fn read_greeting(
 
     let tie = shared.peers.lock().break_tie(peer);
     match tie {
-        Tie::Keep(peer) => shared.connected(peer, stream, bytes),
+        Tie::Keep(peer) => shared.adopt_connection(peer, stream, bytes),
         Tie::DialBack => {
             drop(stream);
             if greeting.addresses.is_empty() {
-                dial::configured(shared.clone(), peer)
+                dial::dial_configured(shared.clone(), peer)
             } else {
                 // For an unlisted server, the greeting is the only source of an address.
                 dial::at(shared.clone(), peer, greeting.addresses, remote.ip())

@@ -204,7 +204,7 @@ impl ElectionNet {
         let is_listed = shared.configs.lock().is_listed(to);
         let has_to_dial = shared.peers.lock().post(to, frame(notification), is_listed);
         if has_to_dial {
-            dial::configured(shared.clone(), to);
+            dial::dial_configured(shared.clone(), to);
         }
     }
 
@@ -255,12 +255,17 @@ impl Shared {
     }
 
     /// Uses the stream as the connection to `peer`.
-    fn connected(self: &Arc<Self>, peer: ServerId, stream: PeerStream, read_ahead: BytesMut) {
+    fn adopt_connection(
+        self: &Arc<Self>,
+        peer: ServerId,
+        stream: PeerStream,
+        read_ahead: BytesMut,
+    ) {
         let is_listed = self.configs.lock().is_listed(peer);
         let (worker, is_back) = {
             let mut peers = self.peers.lock();
             let worker = peers.begin_connection(peer, is_listed);
-            (worker, peers.trouble(peer).is_some_and(RepeatFilter::ends))
+            (worker, peers.trouble(peer).is_some_and(RepeatFilter::clear))
         };
         if is_back {
             tracing::info!("server {peer} can be reached");

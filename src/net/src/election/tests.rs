@@ -538,7 +538,7 @@ async fn rate_limit_applies_within_one_read() {
                 ..notification(round)
             }));
         }
-        net.shared.connected(ServerId(2), stream, read);
+        net.shared.adopt_connection(ServerId(2), stream, read);
         let (_, newest) = inbox.recv().await;
         assert!(newest.election_epoch < count, "{count} at once");
     }

@@ -69,11 +69,11 @@ const SHORT_PAUSES_MS: [u64; 5] = [5, 10, 20, 40, 75];
 
 /// Callbacks for link events. They run on the link's task, so they must not block for long.
 pub trait Events: Send + Sync + 'static {
-    fn up(&self, link: &Arc<Link>);
+    fn on_up(&self, link: &Arc<Link>);
     /// The packets of one read, in order. A SNAP is always the last one. An error closes the link.
-    fn packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> io::Result<()>;
+    fn on_packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> io::Result<()>;
     /// More bytes of an incomplete packet have arrived.
-    fn part(&self, link: &Arc<Link>);
+    fn on_partial_packet(&self, link: &Arc<Link>);
     /// More of the stream that follows a SNAP packet. Consumes as much as possible. Returns `true`
     /// at the end of the stream.
     fn snapshot(&self, link: &Arc<Link>, bytes: &mut BytesMut) -> io::Result<bool>;
@@ -82,13 +82,13 @@ pub trait Events: Send + Sync + 'static {
         true
     }
     /// The link's last event. `closing` is how long the close took.
-    fn down(&self, link: &Arc<Link>, closing: Duration);
+    fn on_down(&self, link: &Arc<Link>, closing: Duration);
 }
 
 /// Records how long packets are queued before they are sent. Must not block.
 pub trait QueueMetrics: Send + Sync {
     /// A batch of `packets` was sent. The first of them was queued for `waited`.
-    fn sent(&self, packets: usize, waited: Duration);
+    fn record_sent(&self, packets: usize, waited: Duration);
 }
 
 pub struct Link {
@@ -134,7 +134,7 @@ impl Link {
     }
 
     /// Sets the server at the other end. Call once.
-    pub fn belongs_to(&self, server: ServerId) {
+    pub fn set_server(&self, server: ServerId) {
         let _ = self.server.set(server);
     }
 
@@ -217,7 +217,7 @@ impl Link {
                         self.record_wait(batch);
                         queue.pop();
                     }
-                    queue.sent(sent);
+                    queue.record_sent(sent);
                 }
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
                 Err(e) => {
@@ -247,7 +247,7 @@ impl Link {
     fn record_wait(&self, sent: &Batch) {
         if let Some(waits) = self.waits.get() {
             let waited = sent.since.map_or(Duration::ZERO, |at| at.elapsed());
-            waits.sent(sent.count, waited);
+            waits.record_sent(sent.count, waited);
         }
     }
 
@@ -375,7 +375,7 @@ impl Links {
             is_served: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
         });
-        events.up(&link);
+        events.on_up(&link);
 
         let ended = self.exchange(&link, received, &*events, limits).await;
 
@@ -385,7 +385,7 @@ impl Links {
             Err(End::Left(_)) if link.is_stopping.load(Ordering::Relaxed) => {}
             Err(End::Left(why)) if link.is_joining() => {
                 let name = link.to_string();
-                if self.failed_joins.lock().should_log(&name, closing) {
+                if self.failed_joins.lock().admit(&name, closing) {
                     tracing::warn!("{link} left before it had joined: {why}");
                 }
             }
@@ -396,7 +396,7 @@ impl Links {
         link.close();
         // Other threads may still hold the link.
         link.stream.close();
-        events.down(&link, closing.elapsed());
+        events.on_down(&link, closing.elapsed());
     }
 
     /// Reads and writes until the link ends. Returns `Ok` if this server has chosen to close it.
@@ -469,7 +469,7 @@ impl Links {
                 }
             };
 
-            link.queue.lock().sent(sent);
+            link.queue.lock().record_sent(sent);
             written?;
         }
     }
@@ -494,7 +494,7 @@ impl Links {
                 let urgent = queue.lock().take_urgent();
                 if let Some(urgent) = urgent {
                     within(silence, output.write_all(&urgent.bytes)).await?;
-                    queue.lock().sent(urgent.bytes.len());
+                    queue.lock().record_sent(urgent.bytes.len());
                 }
                 if let Ok(made) = tokio::time::timeout(URGENT_PAUSE, &mut making).await {
                     break made;
@@ -566,7 +566,9 @@ async fn read(
                 // A narrow link can take `syncLimit` for a backlog of heartbeats, which do not
                 // count as progress.
                 is_part = !buffer.is_empty();
-                events.packets(link, &mut packets).map_err(End::Refused)?;
+                events
+                    .on_packets(link, &mut packets)
+                    .map_err(End::Refused)?;
                 packets.clear();
             }
 
@@ -578,7 +580,7 @@ async fn read(
 
         if is_part && reported_at.elapsed() >= PART_PAUSE {
             reported_at = Instant::now();
-            events.part(link);
+            events.on_partial_packet(link);
         }
 
         if handled >= YIELD_BYTES {

@@ -154,7 +154,7 @@ impl SendQueue {
     }
 
     /// Takes the urgent packets, if it is their turn. Their bytes stay charged until
-    /// [`SendQueue::sent`].
+    /// [`SendQueue::record_sent`].
     pub(super) fn take_urgent(&mut self) -> Option<Batch> {
         (self.pinned == 0 && self.urgent.count > 0).then(|| std::mem::take(&mut self.urgent))
     }
@@ -195,7 +195,7 @@ impl SendQueue {
         self.items.front_mut()
     }
 
-    /// Dequeues the next item. Its bytes stay charged until [`SendQueue::sent`].
+    /// Dequeues the next item. Its bytes stay charged until [`SendQueue::record_sent`].
     pub(super) fn pop(&mut self) -> Option<Item> {
         self.front();
         let item = self.items.pop_front();
@@ -205,7 +205,7 @@ impl SendQueue {
     }
 
     /// Returns the charge for bytes that the socket has accepted.
-    pub(super) fn sent(&mut self, bytes: usize) {
+    pub(super) fn record_sent(&mut self, bytes: usize) {
         if !self.is_closed {
             let left = self.bytes.checked_sub(bytes);
             self.set_bytes(left.expect("a link sends no more than was queued"));
@@ -352,7 +352,7 @@ mod tests {
     fn drain(queue: &mut SendQueue) -> Vec<QuorumPacket> {
         let mut packets = Vec::new();
         while let Some(Item::Packets(mut batch) | Item::Stubs(mut batch, _)) = queue.pop() {
-            queue.sent(batch.len());
+            queue.record_sent(batch.len());
             batch.bytes.extend(batch.shared.into_iter().flatten());
             while let Some(packet) = QuorumPacket::decode(&mut batch.bytes, LIMIT).unwrap() {
                 packets.push(packet);
@@ -457,7 +457,7 @@ mod tests {
         let _writing = queue.pop();
         assert_eq!(account.used(), 1 << 20);
         queue.close();
-        queue.sent(1 << 20);
+        queue.record_sent(1 << 20);
         queue.push(&proposal(2, 1 << 20));
         assert_eq!(account.used(), 0);
     }

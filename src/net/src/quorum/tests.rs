@@ -30,11 +30,11 @@ struct Recorder {
 }
 
 impl Events for Recorder {
-    fn up(&self, link: &Arc<Link>) {
+    fn on_up(&self, link: &Arc<Link>) {
         self.ups.lock().push(link.clone());
     }
 
-    fn packets(&self, _: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> io::Result<()> {
+    fn on_packets(&self, _: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> io::Result<()> {
         if packets.iter().any(|packet| packet.data_or_empty() == b"X") {
             return Err(io::Error::other("an X"));
         }
@@ -45,7 +45,7 @@ impl Events for Recorder {
         Ok(())
     }
 
-    fn part(&self, _: &Arc<Link>) {
+    fn on_partial_packet(&self, _: &Arc<Link>) {
         *self.parts.lock() += 1;
     }
 
@@ -57,7 +57,7 @@ impl Events for Recorder {
         Ok(*stream == self.stream_len)
     }
 
-    fn down(&self, _: &Arc<Link>, _: Duration) {
+    fn on_down(&self, _: &Arc<Link>, _: Duration) {
         *self.downs.lock() += 1;
     }
 }
@@ -280,7 +280,7 @@ fn snapshot_timeout_ends_with_the_next_packet() {
 struct Sent(Arc<Mutex<Vec<(usize, bool)>>>);
 
 impl QueueMetrics for Sent {
-    fn sent(&self, packets: usize, waited: Duration) {
+    fn record_sent(&self, packets: usize, waited: Duration) {
         self.0.lock().push((packets, waited > Duration::ZERO));
     }
 }

@@ -82,7 +82,7 @@ impl CommitProcessor {
     }
 
     /// On a member: keeps a group until it is delivered. Call in log order.
-    pub(crate) fn proposed(&self, group: Group) {
+    pub(crate) fn on_proposed(&self, group: Group) {
         if group.is_prepared {
             let stats = &self.context.stats;
             let sizes = group.txns.iter().map(|txn| txn.end - txn.start);
@@ -97,7 +97,7 @@ impl CommitProcessor {
     /// Takes a group that has just become durable, and that follows zxid `after`. The caller must
     /// hold the log's lock.
     /// `is_more_waiting`: the log writer has another group to write.
-    pub(crate) fn logged(&self, after: Zxid, group: Group, is_more_waiting: bool) {
+    pub(crate) fn on_logged(&self, after: Zxid, group: Group, is_more_waiting: bool) {
         group.assert_follows(after);
 
         if let Some(member) = self.member.get() {
@@ -106,7 +106,7 @@ impl CommitProcessor {
             let memory = &self.context.settings.memory.outstanding;
             member.uncommitted.trim(last, memory);
             self.spare.put(group);
-            return member.quorum.durable(last);
+            return member.quorum.on_durable(last);
         }
 
         let is_worth_a_handoff = is_more_waiting && group.bytes.len() >= HANDOFF_BYTES_MIN;

@@ -51,7 +51,7 @@ fn covers(op: Write) -> bool {
 
 /// Audits the ephemerals that a closeSession is about to delete, while they still exist.
 #[cold]
-pub(super) fn before_txn(txn: &[u8], tree: &Tree, records: &mut Vec<AuditRecord>) {
+pub(super) fn audit_before_txn(txn: &[u8], tree: &Tree, records: &mut Vec<AuditRecord>) {
     let Ok(header) = jute::from_slice::<TxnHeader>(txn) else {
         return;
     };
@@ -120,7 +120,7 @@ impl PendingAudits {
     }
 
     /// Builds the records for a transaction, if it came from a client of this server.
-    pub(crate) fn applied(
+    pub(crate) fn on_applied(
         &self,
         key: Key,
         done: (&[u8], &Applied<'_>),
@@ -132,7 +132,7 @@ impl PendingAudits {
             return;
         };
         drop(requests);
-        completed(key.0, &asked, done, records);
+        audit_completed(key.0, &asked, done, records);
     }
 
     /// Sets the pending requests aside. Call when the role ends.
@@ -147,7 +147,7 @@ impl PendingAudits {
 }
 
 /// Builds the records for a completed request.
-fn completed(
+fn audit_completed(
     session: SessionId,
     request: &AuditedRequest,
     (txn, applied): (&[u8], &Applied<'_>),
@@ -481,7 +481,7 @@ mod tests {
         let logged = |results: &[(OpCode, Applied<'_>)]| {
             let applied = Applied::Multi(results.to_vec());
             let mut records = Vec::new();
-            completed(SessionId(1), &request, (&[], &applied), &mut records);
+            audit_completed(SessionId(1), &request, (&[], &applied), &mut records);
             let operations = records.iter().map(|record| {
                 let fields = record.text.split('\t').skip(3);
                 fields.collect::<Vec<_>>().join(" ")

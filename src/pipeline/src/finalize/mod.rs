@@ -99,8 +99,8 @@ impl Final for FinalProcessor {
                 .audit
                 .drain(..)
                 .for_each(|r| telemetry::audit::write(&r));
-            self.prep.applied(last, Totals::of(&txns[..prepared]));
-            self.connections.gate.applied(last);
+            self.prep.on_applied(last, Totals::of(&txns[..prepared]));
+            self.connections.gate.on_applied(last);
 
             if output.bytes >= OUTPUT_BYTES_MAX {
                 output.to_flush.drain(..).for_each(|client| client.flush());
@@ -194,7 +194,7 @@ impl FinalProcessor {
             settings, sessions, ..
         } = &*self.context;
         if settings.audit {
-            audit::before_txn(txn, chunk.tree, chunk.audit);
+            audit::audit_before_txn(txn, chunk.tree, chunk.audit);
         }
         if self.forwarder.has_suspended() {
             self.complete_earlier_syncs(txn, chunk);
@@ -228,9 +228,9 @@ impl FinalProcessor {
         if header.op == OpCode::CLOSE_SESSION {
             // The transaction may list only some of the ephemerals, or none.
             let ephemerals = nodes_before - chunk.tree.node_count();
-            self.session_closed(&header, txn, ephemerals, client, &chunk.dispatcher);
+            self.on_session_closed(&header, txn, ephemerals, client, &chunk.dispatcher);
         } else if client.is_none() && fence::is_fence(&header, txn, &applied) {
-            self.session_moved(session, &chunk.dispatcher);
+            self.on_session_moved(session, &chunk.dispatcher);
         }
 
         if let Some(client) = client {
@@ -253,12 +253,12 @@ impl FinalProcessor {
             _ => WriteId::Prepared(header.zxid),
         };
         let key = (header.client_id, id);
-        self.audits.applied(key, done, records);
+        self.audits.on_applied(key, done, records);
     }
 
     /// Forgets the session, and closes its connection unless that connection is the `requester` of
     /// the close.
-    fn session_closed(
+    fn on_session_closed(
         &self,
         header: &TxnHeader,
         txn: &[u8],
@@ -267,7 +267,7 @@ impl FinalProcessor {
         dispatcher: &WatchDispatcher<'_>,
     ) {
         let id = header.client_id;
-        self.forwarder.session_ended(id);
+        self.forwarder.on_session_ended(id);
         let Some(session) = self.context.sessions.remove(id) else {
             return;
         };
@@ -302,7 +302,7 @@ impl FinalProcessor {
     /// fence also counts as a touch, because the leader may fail before its next ping spreads the
     /// handshake's touch.
     #[cold]
-    fn session_moved(&self, id: SessionId, dispatcher: &WatchDispatcher<'_>) {
+    fn on_session_moved(&self, id: SessionId, dispatcher: &WatchDispatcher<'_>) {
         let Some(session) = self.context.sessions.get(id) else {
             return;
         };

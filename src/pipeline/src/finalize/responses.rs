@@ -133,7 +133,7 @@ impl FinalProcessor {
                 let id = header.client_id;
                 let now = self.context.now();
                 let session = self.context.sessions.track(id, terms.timeout, now);
-                welcome::session_opened(&self.context, client, state, session, terms);
+                welcome::complete_new_session(&self.context, client, state, session, terms);
             }
             // A fence logs that the session has resumed on this connection, so that the previous
             // member closes the old connection and never resends its writes (P4). The client gets
@@ -216,7 +216,7 @@ impl FinalProcessor {
                 drop(held);
                 let request = (OpCode::SYNC, ops::leading_path(&body), body.len());
                 let recorder = WaitRecorder::new(context, client, state, Instant::now());
-                recorder.queued(since, request, Duration::ZERO);
+                recorder.record_queued(since, request, Duration::ZERO);
 
                 let op = Read::Sync;
                 let ids = state.ids().clone();
@@ -273,7 +273,7 @@ impl FinalProcessor {
         } = read;
         let may_cost = |state: &mut ClientState, work: usize| {
             work <= estimate
-                || !state.queue.overruns(work - estimate, since)
+                || !state.queue.charge_overrun(work - estimate, since)
                 || self.connections.may_overrun(work - estimate, since)
         };
         let context = &*self.context;
@@ -385,10 +385,10 @@ impl ResponseMetrics<'_> {
         let took_ms = batch.took.millis_i64();
         let stats = &self.context.stats;
         stats.stages.write.record_many(took_us, batch.txns);
-        stats.answered(batch.responses, took_ms);
+        stats.record_response(batch.responses, took_ms);
         stats.metrics.updatelatency.record_many(took_ms, batch.txns);
         let of_client = &batch.client.stats;
-        of_client.answered(batch.responses, took_ms, batch.last, self.session_time);
+        of_client.record_response(batch.responses, took_ms, batch.last, self.session_time);
     }
 }
 

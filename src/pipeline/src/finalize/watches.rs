@@ -361,17 +361,17 @@ fn output<'s>(
 }
 
 impl ChangeListener for WatchDispatcher<'_> {
-    fn written(&mut self, path: &str, data_bytes: usize) {
+    fn on_written(&mut self, path: &str, data_bytes: usize) {
         self.metrics
             .write_per_namespace
             .record(path.as_bytes(), data_bytes);
     }
 
-    fn ttl_node_created(&mut self) {
+    fn on_ttl_node_created(&mut self) {
         self.metrics.ttl_node_created_count.increment();
     }
 
-    fn ttl_node_deleted(&mut self) {
+    fn on_ttl_node_deleted(&mut self) {
         self.metrics.ttl_node_deleted_count.increment();
     }
 
@@ -379,7 +379,7 @@ impl ChangeListener for WatchDispatcher<'_> {
         self.watchers.watches.total() > 0
     }
 
-    fn changed(&mut self, zxid: Zxid, change: Change<'_>) {
+    fn on_changed(&mut self, zxid: Zxid, change: Change<'_>) {
         match change {
             Change::Created {
                 path,

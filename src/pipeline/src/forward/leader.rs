@@ -129,7 +129,7 @@ impl LearnerRequests<'_> {
             self.prepare_one(origin, &request, &ids, &tree, prep, time);
 
             submitted += 1;
-            if slice.is_over_after_step(ops::route(request.op).may_take_long()) {
+            if slice.count_step(ops::route(request.op).may_take_long()) {
                 break;
             }
         }
@@ -250,7 +250,7 @@ impl LearnerRequests<'_> {
 
         let now = self.context.now();
         self.context.sessions.touch_with(&session, timeout, now);
-        self.forwarder.touched(&session, now);
+        self.forwarder.record_touch(&session, now);
         let prepared = self.prep.prepared().unwrap_or_default();
         session.move_to(Owner::Learner { link, server_byte }, prepared);
 

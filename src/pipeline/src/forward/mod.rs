@@ -354,7 +354,7 @@ impl Forwarder {
 
     /// Fails the session's pending revalidations, because its closeSession is applied. The close
     /// may overtake the leader's response that the session is valid.
-    pub(crate) fn session_ended(&self, id: SessionId) {
+    pub(crate) fn on_session_ended(&self, id: SessionId) {
         let mut waiting = self.waiting.lock();
         for revalidation in waiting.resuming.get_mut(&id).into_iter().flatten() {
             revalidation.has_ended = true;
@@ -433,7 +433,7 @@ impl Forwarder {
 
     /// In an ensemble: queues a global session for a learner's next ping response, or a leader's
     /// next ping.
-    pub(crate) fn touched(&self, session: &Arc<Session>, at: SessionTime) {
+    pub(crate) fn record_touch(&self, session: &Arc<Session>, at: SessionTime) {
         let is_reported = self.forward.get().is_some() && !session.is_local();
         if is_reported && session.mark_touched(at) {
             self.touched.lock().push(session.clone());

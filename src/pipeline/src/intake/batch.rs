@@ -171,10 +171,10 @@ impl<'a> Batch<'a> {
                 .stages
                 .read
                 .record_many(took.as_micros() as i64, count);
-            stats.answered(count, took_ms);
+            stats.record_response(count, took_ms);
             stats.metrics.readlatency.record_many(took_ms, count);
             let now = context.clock.at(self.now + took);
-            client.stats.answered(count, took_ms, last_zxid, now);
+            client.stats.record_response(count, took_ms, last_zxid, now);
         }
 
         if let Some(wake) = wake {

@@ -15,7 +15,7 @@ use connection::client_log::client_entry;
 use connection::drain::DrainClass;
 use connection::handshake::{PendingHandshake, SessionTerms};
 use connection::request_queue::Waiting;
-use connection::welcome::{refuse_session, session_opened, welcome};
+use connection::welcome::{complete_new_session, refuse_session, welcome};
 use context::{Context, PipelineRole};
 use datatree::ops::Write;
 use datatree::session::Session;
@@ -262,7 +262,7 @@ impl Handshake<'_> {
         let timeout = self.terms.timeout;
         let sessions = &context.sessions;
         let session = sessions.track_local(sessions.new_id(), timeout, context.now());
-        session_opened(context, self.client, self.state, session, self.terms);
+        complete_new_session(context, self.client, self.state, session, self.terms);
     }
 
     /// Submits a createSession. Finalize sends the response, once the createSession transaction is
@@ -389,7 +389,7 @@ pub(crate) fn revalidated(stages: &Stages, id: SessionId, is_valid: bool) -> Opt
             session.move_to(observer, Zxid::ZERO);
         }
         // A ping response with the old timeout may have been sent after the revalidation request.
-        stages.forwarder.touched(session, context.now());
+        stages.forwarder.record_touch(session, context.now());
     }
 
     let client = match question.requester {
@@ -497,7 +497,7 @@ fn submit_fence(
     session: &Arc<Session>,
 ) -> Option<i32> {
     let forwarder = &batch.stages.forwarder;
-    forwarder.touched(session, session.heard_at());
+    forwarder.record_touch(session, session.heard_at());
 
     let may_have_moved = !session.is_local() && forwarder.fences();
     let applied = batch.tree.last_zxid();

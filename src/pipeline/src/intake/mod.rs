@@ -86,7 +86,7 @@ pub(crate) fn receive(
     let has_wait = blocked.is_some() || state.is_input_waiting();
     if has_wait && is_established {
         let mut recorder = WaitRecorder::new(context, client, &mut state, began);
-        recorder.input(input, consumed, blocked, &connections.limits);
+        recorder.record_input(input, consumed, blocked, &connections.limits);
     }
 
     drop(state);
@@ -94,7 +94,7 @@ pub(crate) fn receive(
     if took >= context.settings.live.slow_threshold() && is_established {
         let mut state = client.state();
         let recorder = WaitRecorder::new(context, client, &mut state, began + took);
-        recorder.batch(began, &input[..consumed]);
+        recorder.record_batch(began, &input[..consumed]);
     }
 
     if let Some(resumed) = resumed {
@@ -160,7 +160,7 @@ impl<'b> Intake<'_, 'b> {
             self.frames.advance(after);
             self.flow.end_request(self.router.batch.forwarded);
 
-            if slice.is_over_after_step(self.router.may_be_slow) {
+            if slice.count_step(self.router.may_be_slow) {
                 break;
             }
         }

@@ -139,9 +139,9 @@ impl PrepProcessor {
 
     /// Called by finalize: the tree now contains everything up to `last`. `prepared` counts the
     /// newly applied transactions that were prepared on this server.
-    pub(crate) fn applied(&self, last: Zxid, prepared: Totals) {
+    pub(crate) fn on_applied(&self, last: Zxid, prepared: Totals) {
         if let Some(prep) = &mut self.queue.lock().prep {
-            prep.applied(last, prepared);
+            prep.on_applied(last, prepared);
         }
     }
 

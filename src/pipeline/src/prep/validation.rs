@@ -168,8 +168,8 @@ impl Prep {
 
     /// Drops the outstanding changes up to `last`, and subtracts the `prepared` transactions that
     /// were just applied.
-    pub(super) fn applied(&mut self, last: Zxid, prepared: Totals) {
-        self.pending.applied(last);
+    pub(super) fn on_applied(&mut self, last: Zxid, prepared: Totals) {
+        self.pending.on_applied(last);
         if last <= self.start || prepared.txns == 0 {
             return;
         }

@@ -325,7 +325,7 @@ impl SyncProcessor {
         }
 
         let is_more_waiting = self.prep.waiting_bytes() > 0;
-        self.commit.logged(after, group, is_more_waiting);
+        self.commit.on_logged(after, group, is_more_waiting);
         Ok(())
     }
 
@@ -347,7 +347,7 @@ impl SyncProcessor {
         }
 
         self.disk.record_latency(took);
-        self.context.stats.synced(group.txns.len(), took);
+        self.context.stats.record_fsync(group.txns.len(), took);
         if disk_space.is_poll_due(self.context.now()) {
             self.poll_free_space(log);
         }

@@ -73,7 +73,7 @@ impl SyncProcessor {
         // A growing buffer briefly takes twice its size.
         let group_bytes_max = self.backlog_bytes_max() / 4;
         self.prep.queue().push_proposed(&group, group_bytes_max);
-        self.commit.proposed(group);
+        self.commit.on_proposed(group);
     }
 
     /// Proposes prep's group if that must not wait for the log writer. Call after a delivery, and

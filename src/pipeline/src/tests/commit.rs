@@ -245,7 +245,10 @@ fn finalize_stops_at_a_repeated_transaction() {
 fn commit_stops_at_a_gap() {
     let rig = Rig::new();
     let group = prepared_create(&rig, "/a");
-    rig.pipeline.stages.commit.logged(Zxid::ZERO, group, false);
+    rig.pipeline
+        .stages
+        .commit
+        .on_logged(Zxid::ZERO, group, false);
 }
 
 /// A former leader's transactions may be applied after the server has begun its next term.

@@ -200,9 +200,9 @@ fn a_touch_during_a_report_is_in_that_report_or_the_next() {
     let forwarder = &pipeline.stages.forwarder;
     let mut now = pipeline.now();
     for seed in 0..5 * SEEDS {
-        forwarder.touched(&session, now);
+        forwarder.record_touch(&session, now);
         let later = now + millis(1);
-        let touch = || forwarder.touched(&session, later);
+        let touch = || forwarder.record_touch(&session, later);
         let mut reported = Vec::new();
         let mut report = || reported.extend(pipeline.session_tracker().take_queued());
         interleave(seed, vec![Box::new(touch), Box::new(&mut report)]);

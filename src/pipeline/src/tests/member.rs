@@ -81,7 +81,7 @@ impl Quorum for MockQuorum {
         }
     }
 
-    fn durable(&self, zxid: Zxid) {
+    fn on_durable(&self, zxid: Zxid) {
         self.durable.lock().push(zxid.0);
     }
 

@@ -47,7 +47,7 @@ impl QuorumPeer {
             self.input(Input::Notification(from, notification));
 
             let mut core = self.core.lock();
-            core.monitor.notified(&core.peer, from);
+            core.monitor.on_notification(&core.peer, from);
             self.records.report_lost_data(&core.peer);
             self.check_exclusion(&mut core);
             self.finish(core);
@@ -79,18 +79,18 @@ impl QuorumPeer {
         }
     }
 
-    fn up(&self, link: &Arc<Link>, input: Input) {
+    fn on_up(&self, link: &Arc<Link>, input: Input) {
         self.links.insert(link);
         self.close_if_leaving(link);
         self.input(input);
     }
 
-    fn packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) {
+    fn on_packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) {
         let packets = packets.drain(..);
         self.inputs(packets.map(|packet| Input::Packet(link.id, packet)));
     }
 
-    fn down(&self, link: &Arc<Link>, closing: Duration) {
+    fn on_down(&self, link: &Arc<Link>, closing: Duration) {
         let metric = &self.context.stats.metrics.socket_closing_time;
         metric.record(closing.millis_i64());
         self.links.remove(link.id);
@@ -109,7 +109,7 @@ impl Quorum for QuorumPeer {
 
         self.ask_for_syncs(&mut core);
         if let DriverRole::Leading { acks, .. } = &mut core.role {
-            acks.proposed(&txns);
+            acks.on_proposed(&txns);
         }
 
         let mut proposal = Some(proposal);
@@ -123,7 +123,7 @@ impl Quorum for QuorumPeer {
         self.finish(core);
     }
 
-    fn durable(&self, zxid: Zxid) {
+    fn on_durable(&self, zxid: Zxid) {
         self.input(Input::Persisted(Mark::Log(zxid)));
     }
 
@@ -142,11 +142,11 @@ impl Quorum for QuorumPeer {
 pub(super) struct FromLearner(pub Arc<QuorumPeer>);
 
 impl Events for FromLearner {
-    fn up(&self, link: &Arc<Link>) {
-        self.0.up(link, Input::Accepted(link.id));
+    fn on_up(&self, link: &Arc<Link>) {
+        self.0.on_up(link, Input::Accepted(link.id));
     }
 
-    fn packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> io::Result<()> {
+    fn on_packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> io::Result<()> {
         // A learner waits for the response to ACKEPOCH, so that packet is always the last.
         if let Some(last) = packets.last()
             && last.kind == PacketKind::ACKEPOCH
@@ -156,11 +156,11 @@ impl Events for FromLearner {
         }
 
         keep_last_acks(packets);
-        self.0.packets(link, packets);
+        self.0.on_packets(link, packets);
         Ok(())
     }
 
-    fn part(&self, link: &Arc<Link>) {
+    fn on_partial_packet(&self, link: &Arc<Link>) {
         self.0.input(Input::Heard(link.id));
     }
 
@@ -168,8 +168,8 @@ impl Events for FromLearner {
         Err(io::Error::other("a learner sent a snapshot"))
     }
 
-    fn down(&self, link: &Arc<Link>, closing: Duration) {
-        self.0.down(link, closing);
+    fn on_down(&self, link: &Arc<Link>, closing: Duration) {
+        self.0.on_down(link, closing);
     }
 }
 
@@ -196,14 +196,15 @@ impl FromLeader {
 }
 
 impl Events for FromLeader {
-    fn up(&self, link: &Arc<Link>) {
+    fn on_up(&self, link: &Arc<Link>) {
         if let Some(server) = self.server {
-            link.belongs_to(server);
+            link.set_server(server);
         }
-        self.member.up(link, Input::Connected(self.leader, link.id));
+        self.member
+            .on_up(link, Input::Connected(self.leader, link.id));
     }
 
-    fn packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> io::Result<()> {
+    fn on_packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> io::Result<()> {
         for packet in &*packets {
             check(packet).map_err(|wrong| {
                 let kind = packet.kind;
@@ -217,7 +218,10 @@ impl Events for FromLeader {
 
         if self.member.forwarding.upstream_id() == Some(link.id) {
             let metrics = &self.member.context.stats.metrics;
-            let skew = self.heard.lock().packets(packets, WallTime::now(), metrics);
+            let skew = self
+                .heard
+                .lock()
+                .on_packets(packets, WallTime::now(), metrics);
             if let Some(ms) = skew {
                 self.warn_of_clock_skew(ms);
             }
@@ -232,11 +236,11 @@ impl Events for FromLeader {
         }
 
         self.member.sync.read_announcement(packets);
-        self.member.packets(link, packets);
+        self.member.on_packets(link, packets);
         Ok(())
     }
 
-    fn part(&self, link: &Arc<Link>) {
+    fn on_partial_packet(&self, link: &Arc<Link>) {
         self.member.input(Input::Heard(link.id));
     }
 
@@ -253,8 +257,8 @@ impl Events for FromLeader {
         is_within_limit && !backlog.is_full && !self.member.sync.awaits_release()
     }
 
-    fn down(&self, link: &Arc<Link>, closing: Duration) {
-        self.member.down(link, closing);
+    fn on_down(&self, link: &Arc<Link>, closing: Duration) {
+        self.member.on_down(link, closing);
     }
 }
 

@@ -153,7 +153,7 @@ impl QuorumPeer {
         }
 
         if let Some(link) = greeted {
-            self.learner_greeted(core, link);
+            self.on_learner_greeted(core, link);
         }
         if greeted.is_some() || has_left {
             core.extensions.update(&core.peer, &mut core.outbox);
@@ -174,32 +174,32 @@ impl QuorumPeer {
 
         match input {
             Input::Persisted(Mark::Log(zxid)) => {
-                core.order.durable(*zxid);
+                core.order.on_durable(*zxid);
                 if let DriverRole::Leading { acks, .. } = &mut core.role {
-                    acks.durable(*zxid, WallTime::now);
+                    acks.on_durable(*zxid, WallTime::now);
                 }
             }
             Input::Down(link) => {
-                core.extensions.left(*link);
-                if let Some(server) = core.role.left(*link) {
-                    core.monitor.learner_left(peer, server);
+                core.extensions.on_left(*link);
+                if let Some(server) = core.role.on_left(*link) {
+                    core.monitor.on_learner_left(peer, server);
                 }
             }
-            Input::Notification(server, _) => core.monitor.recorder.heard_from(*server),
+            Input::Notification(server, _) => core.monitor.recorder.record_contact(*server),
             Input::Packet(link, packet) => match packet.kind {
                 PacketKind::HANDOVER => self.note_planned_stop(*link, packet),
                 PacketKind::ACK => {
                     if let DriverRole::Leading { acks, .. } = &mut core.role {
-                        acks.acked(*link, packet.zxid, WallTime::now);
+                        acks.on_ack(*link, packet.zxid, WallTime::now);
                     }
                 }
                 PacketKind::FOLLOWERINFO | PacketKind::OBSERVERINFO => {
-                    core.extensions.greeted(*link, packet);
+                    core.extensions.on_greeted(*link, packet);
                     return Some(*link);
                 }
                 PacketKind::PING => core.extensions.read_observers(peer, outbox, *link, packet),
-                PacketKind::LEADERINFO => core.monitor.registered(),
-                PacketKind::NEWLEADER => self.links.leader_waits_for_quorum(),
+                PacketKind::LEADERINFO => core.monitor.on_registered(),
+                PacketKind::NEWLEADER => self.links.on_leader_waiting(),
                 _ => {}
             },
             _ => {}
@@ -240,7 +240,7 @@ impl QuorumPeer {
             Output::Deliver(zxid) => outbox.deliver(zxid),
             Output::Forwarded(link, packet) => match packet.kind {
                 PacketKind::PING | PacketKind::SESSIONS => self.read_sessions(core, link, &packet),
-                _ => outbox.forwarded(link, packet),
+                _ => outbox.push_forwarded(link, packet),
             },
             Output::SyncedHere => outbox.defer(Deferred::SyncedHere),
             Output::MeasureTree(zxid) => outbox.defer(Deferred::MeasureTree(zxid)),
@@ -255,7 +255,7 @@ impl QuorumPeer {
             Output::Notify(server, notification) => self.election.send(server, notification),
             Output::CloseElection(server) => self.election.net.disconnect(server),
             Output::Foreign(server, other) => core.monitor.report_foreign(peer, server, other),
-            Output::Became(status) => self.became(core, status),
+            Output::Became(status) => self.on_role_change(core, status),
             Output::Dial(leader) => self.dial(core, leader),
             Output::Serve { epoch, upstream } => self.serve(core, epoch, upstream),
             Output::Configure {
@@ -267,7 +267,7 @@ impl QuorumPeer {
                 .change_members(&|members| members.set_synced(servers.clone())),
             Output::PausePrep => outbox.defer(Deferred::PausePrep),
             Output::ResumePrep => outbox.defer(Deferred::ResumePrep),
-            Output::HandOverRefused { why, ticket } => self.hand_overs.refused(ticket, why),
+            Output::HandOverRefused { why, ticket } => self.hand_overs.record_refusal(ticket, why),
             Output::Close(link) => self.links.close(link),
             Output::Stop(why) => telemetry::process::exit(1, &why),
 
@@ -283,7 +283,7 @@ impl QuorumPeer {
                 outbox.send_stream(link, streams::reporting(history, &self.feed, sent));
             }
             Output::SendSnapshot(link) => {
-                core.monitor.sends_snapshot(peer);
+                core.monitor.count_snapshot(peer);
                 let snapshot = Snapshot::new(self.context.clone(), peer.log());
                 let sent = move |snapshot: &Snapshot| Input::SentSnapshot(link, snapshot.zxid());
                 outbox.send_stream(link, streams::reporting(snapshot, &self.feed, sent));
@@ -297,7 +297,7 @@ impl QuorumPeer {
         core.extensions.announce(link, &mut packet);
 
         match packet.kind {
-            PacketKind::DIFF | PacketKind::TRUNC => core.monitor.sends_diff(&core.peer),
+            PacketKind::DIFF | PacketKind::TRUNC => core.monitor.count_diff(&core.peer),
             PacketKind::UPTODATE => {
                 if let Some(learner) = self.links.get(link) {
                     learner.mark_served();
@@ -305,7 +305,7 @@ impl QuorumPeer {
                     // A learner does not respond to pings before UPTODATE, so none may overtake
                     // that packet.
                     learner.pin_queued();
-                    return self.learner_joined(core, link);
+                    return self.on_learner_joined(core, link);
                 }
             }
             _ => {}

@@ -54,7 +54,7 @@ impl ZxidOrder {
 
     /// Asserts and records that the log is durable up to `zxid`. Call before the state machine
     /// learns that.
-    pub(super) fn durable(&mut self, zxid: Zxid) {
+    pub(super) fn on_durable(&mut self, zxid: Zxid) {
         let is_valid = self.durable < zxid && zxid <= self.appended;
         assert!(is_valid, "log durable up to {zxid} at {self:?}");
         self.durable = zxid;
@@ -82,7 +82,7 @@ mod tests {
         for reset in [Write::Truncate(Zxid(3)), Write::Snapshot { link, zxid }] {
             order.check(&Output::Persist(reset));
             order.check(&append(4));
-            order.durable(Zxid(4));
+            order.on_durable(Zxid(4));
             order.check(&Output::Deliver(Zxid(4)));
         }
     }

@@ -116,7 +116,7 @@ impl Outbox {
         }
     }
 
-    pub(crate) fn forwarded(&mut self, link: LinkId, packet: QuorumPacket) {
+    pub(crate) fn push_forwarded(&mut self, link: LinkId, packet: QuorumPacket) {
         match self.deferred.back_mut() {
             Some(Deferred::Forwarded(of, packets)) if *of == link => packets.push(packet),
             _ => self.defer(Deferred::Forwarded(link, vec![packet])),

@@ -51,18 +51,18 @@ impl QuorumPeer {
         self.inputs(committed.map(Input::WasCommitted));
     }
 
-    pub(super) fn became(&self, core: &mut Core, status: Status) {
-        core.monitor.became(&core.peer, status);
+    pub(super) fn on_role_change(&self, core: &mut Core, status: Status) {
+        core.monitor.on_role_change(&core.peer, status);
         let end = core.peer.take_role_end();
         let silence = end.as_ref().and_then(|end| silence_before(end, core));
         if let Some(end) = end {
-            core.monitor.recorder.role_ended(end);
+            core.monitor.recorder.on_role_ended(end);
         }
 
         // Even for an observer, because the ACK of NEWLEADER counts if a proposed configuration
         // makes this server a voter.
         self.wait_for_the_disk(core, true);
-        core.extensions.role_ended();
+        core.extensions.on_role_ended();
         core.left_at.get_or_insert_with(Instant::now);
         if status == Status::Looking {
             self.election.net.drop_stale_messages();
@@ -114,7 +114,7 @@ impl QuorumPeer {
     }
 
     /// Sets whether appends wait for the disk, from the next append on. Earlier appends are durable
-    /// after [`QuorumPeer::disk_is_ready`].
+    /// after [`QuorumPeer::on_disk_ready`].
     pub(crate) fn wait_for_the_disk(&self, core: &mut Core, sync_on_append: bool) {
         if self.settings.observes_lazily {
             core.outbox.log_job(JobLength::Short, move |log| {
@@ -126,7 +126,7 @@ impl QuorumPeer {
     /// Waits until the log is as durable as the current role requires. Await this before reporting
     /// the log's contents to other servers: an observer that becomes a voter acknowledges earlier
     /// log entries.
-    pub(crate) async fn disk_is_ready(&self) {
+    pub(crate) async fn on_disk_ready(&self) {
         if self.settings.observes_lazily {
             let (done, ready) = oneshot::channel();
             self.replica.log_job(
@@ -182,7 +182,7 @@ impl QuorumPeer {
         *dialing = Some(Task(self.feed.spawn(async move {
             tokio::time::sleep(delay).await;
             let _ = last_role_ends.await;
-            member.disk_is_ready().await;
+            member.on_disk_ready().await;
             if let Err(e) = member.links.clone().dial(destination, events).await {
                 tracing::warn!("cannot reach the leader, server {leader}: {e}");
                 member.input(Input::Unreachable(leader));
@@ -191,7 +191,7 @@ impl QuorumPeer {
     }
 
     /// Sets up the metrics for a learner that has just sent the greeting.
-    pub(super) fn learner_greeted(&self, core: &mut Core, link: LinkId) {
+    pub(super) fn on_learner_greeted(&self, core: &mut Core, link: LinkId) {
         let Some((server, learner)) = learner_on(&core.peer, link) else {
             return;
         };
@@ -200,23 +200,23 @@ impl QuorumPeer {
         if let DriverRole::Leading { acks, .. } = &mut core.role
             && !learner.is_observer
         {
-            acks.greeted(link, server, metrics);
+            acks.on_greeted(link, server, metrics);
         }
 
         if let Some(link) = self.links.get(link) {
-            link.belongs_to(server);
+            link.set_server(server);
             link.measure(Box::new(LearnerQueueMetrics::new(server, metrics)));
         }
     }
 
     /// Records that a learner gets UPTODATE. Drops the backlog of its previous link, because a
     /// learner that returns within the epoch resends its requests.
-    pub(super) fn learner_joined(&self, core: &mut Core, link: LinkId) {
+    pub(super) fn on_learner_joined(&self, core: &mut Core, link: LinkId) {
         let Some((server, _)) = learner_on(&core.peer, link) else {
             return;
         };
-        core.monitor.recorder.learner_joined(server);
-        if let Some(old) = core.role.joined(server, link) {
+        core.monitor.recorder.on_learner_joined(server);
+        if let Some(old) = core.role.on_joined(server, link) {
             core.outbox.defer(Deferred::DropBacklog(old));
         }
     }
@@ -237,9 +237,9 @@ impl QuorumPeer {
 
         let status = core.peer.status();
         let leader = core.peer.leader().unwrap_or(self.settings.id);
-        self.hand_overs.serves(leader, epoch);
+        self.hand_overs.on_serving(leader, epoch);
         self.check_exclusion(core);
-        core.monitor.serves(&core.peer, epoch);
+        core.monitor.on_serving(&core.peer, epoch);
 
         if matches!(status, Status::Observing(_)) {
             self.wait_for_the_disk(core, false);
@@ -261,7 +261,7 @@ impl QuorumPeer {
     }
 
     pub(super) fn lead(&self, epoch: Epoch) {
-        self.records.tree_is_exact();
+        self.records.mark_tree_exact();
         self.show_configuration();
         self.publish_members();
 
@@ -278,7 +278,7 @@ impl QuorumPeer {
     }
 
     pub(super) fn learn(&self, epoch: Epoch, status: Status, upstream: LinkId) {
-        self.records.tree_is_exact();
+        self.records.mark_tree_exact();
         self.forwarding.start(status, upstream);
         self.show_configuration();
 
@@ -323,7 +323,7 @@ impl QuorumPeer {
 
     pub(super) fn configure(&self, core: &mut Core, new: &Membership, seen: Option<&Membership>) {
         self.election.net.reconfigure(new, seen);
-        core.monitor.recorder.configured(new);
+        core.monitor.recorder.on_configured(new);
         self.replica.change_members(&|members| members.commit(new));
         self.listen(core);
         core.extensions.update(&core.peer, &mut core.outbox);

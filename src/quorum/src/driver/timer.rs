@@ -73,7 +73,7 @@ impl QuorumPeer {
     }
 
     /// Tells the state machine that this leader rejects writes because its disk is full.
-    pub fn is_out_of_space(&self) {
+    pub fn report_out_of_space(&self) {
         self.input(Input::OutOfSpace);
     }
 

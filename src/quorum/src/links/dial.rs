@@ -110,7 +110,7 @@ impl Links {
         let jitter_max = self.settings.observer_reconnect_max;
         let first = first_to_accept(masters.len(), jitter_max, attempt);
         if let Ok((index, connected)) = timeout(self.settings.dialling.limit, first).await {
-            self.masters.lock().chose(index);
+            self.masters.lock().rotate_to(index);
             return Ok(connected);
         }
 
@@ -145,7 +145,7 @@ impl Links {
     /// Makes the next attempt of a visiting observer go to the leader again. Called on NEWLEADER: a
     /// leader that gives up now may have needed other observers too. Observers that tried the
     /// followers in between could miss each other forever.
-    pub(crate) fn leader_waits_for_quorum(&self) {
+    pub(crate) fn on_leader_waiting(&self) {
         let mut masters = self.masters.lock();
         masters.visits_next = masters.visits_leader;
     }
@@ -233,7 +233,7 @@ impl Masters {
 
     /// The voter at `index` accepted this observer. Rotates that voter to the front, so that the
     /// next attempt starts with the following one.
-    fn chose(&mut self, index: usize) {
+    fn rotate_to(&mut self, index: usize) {
         let count = index.min(self.order.len());
         self.order.rotate_left(count);
     }
@@ -288,7 +288,7 @@ mod tests {
         masters.next(&ids(&[1, 2, 3]), |_| 0);
         assert_eq!(order(&masters), [3, 1, 2]);
         // The second voter accepted. After a failure, the next attempt starts with a different one.
-        masters.chose(1);
+        masters.rotate_to(1);
         assert_eq!(order(&masters), [1, 2, 3]);
         masters.next(&ids(&[1, 2, 3]), |_| 0);
         assert_eq!(order(&masters), [2, 3, 1]);

@@ -94,7 +94,7 @@ impl Records {
     }
 
     /// Clears the fuzzy flag. Call this once the tree has a leader's complete history.
-    pub(crate) fn tree_is_exact(&self) {
+    pub(crate) fn mark_tree_exact(&self) {
         if self.epochs.read(Epochs::is_fuzzy) {
             let zxid = self.applied_and_durable();
             if let Err(e) = self.epochs.write(|epochs| epochs.set_exact_from(zxid)) {

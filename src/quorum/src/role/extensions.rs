@@ -80,7 +80,7 @@ impl Extensions {
 
     /// Forgets what members have announced in the role. Held clients go on reading, so they keep
     /// the extensions until [`Extensions::serve`].
-    pub(crate) fn role_ended(&mut self) {
+    pub(crate) fn on_role_ended(&mut self) {
         self.links.clear();
         self.observers.clear();
         self.known.clear();
@@ -96,14 +96,14 @@ impl Extensions {
     }
 
     /// Records the support and the tree limit announced in a learner's greeting.
-    pub(crate) fn greeted(&mut self, link: LinkId, greeting: &QuorumPacket) {
+    pub(crate) fn on_greeted(&mut self, link: LinkId, greeting: &QuorumPacket) {
         match LearnerFeatures::of(greeting) {
             Some(features) => self.links.insert(link, features),
             None => self.links.remove(&link),
         };
     }
 
-    pub(crate) fn left(&mut self, link: LinkId) {
+    pub(crate) fn on_left(&mut self, link: LinkId) {
         self.links.remove(&link);
         self.observers.remove(&link);
     }

@@ -39,11 +39,11 @@ impl HandOvers {
         }
     }
 
-    pub(crate) fn serves(&self, leader: ServerId, epoch: Epoch) {
+    pub(crate) fn on_serving(&self, leader: ServerId, epoch: Epoch) {
         self.results.lock().leader = (leader, epoch);
     }
 
-    pub(crate) fn refused(&self, ticket: i64, why: Refusal) {
+    pub(crate) fn record_refusal(&self, ticket: i64, why: Refusal) {
         let refusals = &mut self.results.lock().refusals;
         if refusals.len() == REFUSALS_MAX {
             refusals.remove(0);

@@ -83,15 +83,15 @@ impl DriverRole {
     }
 
     /// A learner serves on this link. Returns the learner's previous link.
-    pub(crate) fn joined(&mut self, server: ServerId, link: LinkId) -> Option<LinkId> {
+    pub(crate) fn on_joined(&mut self, server: ServerId, link: LinkId) -> Option<LinkId> {
         self.learners()?.last_links.insert(server, link)
     }
 
     /// A link is down. Returns the learner that served on the link, unless the learner has a newer
     /// one.
-    pub(crate) fn left(&mut self, link: LinkId) -> Option<ServerId> {
+    pub(crate) fn on_left(&mut self, link: LinkId) -> Option<ServerId> {
         if let DriverRole::Leading { acks, .. } = self {
-            acks.left(link);
+            acks.on_left(link);
         }
         let mut last_links = self.learners()?.last_links.iter();
         last_links.find_map(|(server, last)| (*last == link).then_some(*server))

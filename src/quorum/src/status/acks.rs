@@ -46,7 +46,7 @@ impl Acks {
         }
     }
 
-    pub(crate) fn proposed(&mut self, txns: &[Txn]) {
+    pub(crate) fn on_proposed(&mut self, txns: &[Txn]) {
         let (Some(every), Some(first)) = (self.every, txns.first()) else {
             return;
         };
@@ -63,18 +63,18 @@ impl Acks {
         self.proposed.drain(..surplus);
     }
 
-    pub(crate) fn greeted(&mut self, link: LinkId, server: ServerId, metrics: &Metrics) {
+    pub(crate) fn on_greeted(&mut self, link: LinkId, server: ServerId, metrics: &Metrics) {
         let learner = Acknowledger::new(server, metrics);
         self.learners.insert(link, learner);
     }
 
-    pub(crate) fn left(&mut self, link: LinkId) {
+    pub(crate) fn on_left(&mut self, link: LinkId) {
         self.learners.remove(&link);
     }
 
     /// A learner acknowledged everything up to `zxid`. `now` reads the wall clock, and is called
     /// only if a sample is recorded.
-    pub(crate) fn acked(&mut self, link: LinkId, zxid: Zxid, now: impl FnOnce() -> WallTime) {
+    pub(crate) fn on_ack(&mut self, link: LinkId, zxid: Zxid, now: impl FnOnce() -> WallTime) {
         let Some(learner) = self.learners.get_mut(&link) else {
             return;
         };
@@ -84,13 +84,13 @@ impl Acks {
                 let last = self.proposed.back().map(|(zxid, _)| *zxid);
                 learner.acked.get_or_insert(last.unwrap_or(Zxid::ZERO));
             }
-            _ => learner.acknowledges(zxid, &self.proposed, now),
+            _ => learner.record_ack(zxid, &self.proposed, now),
         }
     }
 
     /// Everything up to `zxid` is durable on this server.
-    pub(crate) fn durable(&mut self, zxid: Zxid, now: impl FnOnce() -> WallTime) {
-        self.own.acknowledges(zxid, &self.proposed, now);
+    pub(crate) fn on_durable(&mut self, zxid: Zxid, now: impl FnOnce() -> WallTime) {
+        self.own.record_ack(zxid, &self.proposed, now);
     }
 }
 
@@ -102,7 +102,7 @@ impl Acknowledger {
         }
     }
 
-    fn acknowledges(
+    fn record_ack(
         &mut self,
         zxid: Zxid,
         proposed: &VecDeque<(Zxid, WallTime)>,
@@ -157,7 +157,7 @@ mod tests {
     fn rig(frequency: i32) -> (Metrics, Acks) {
         let metrics = Metrics::default();
         let mut acks = Acks::new(frequency, ServerId(1), &metrics);
-        acks.greeted(LinkId(7), ServerId(2), &metrics);
+        acks.on_greeted(LinkId(7), ServerId(2), &metrics);
         (metrics, acks)
     }
 
@@ -170,49 +170,49 @@ mod tests {
     #[test]
     fn every_nth_proposal_is_sampled_for_each_member() {
         let (metrics, mut acks) = rig(10);
-        acks.acked(LinkId(7), z(0), at(0));
+        acks.on_ack(LinkId(7), z(0), at(0));
         // 0x1_0000_0000 is 4294967296. As in Java, the sampled zxids are those that end in a zero
         // in decimal.
-        acks.proposed(&proposals(1..=12));
-        acks.proposed(&proposals(13..=30));
-        acks.durable(z(3), || panic!("nothing that is measured"));
-        acks.durable(z(4), at(5));
+        acks.on_proposed(&proposals(1..=12));
+        acks.on_proposed(&proposals(13..=30));
+        acks.on_durable(z(3), || panic!("nothing that is measured"));
+        acks.on_durable(z(4), at(5));
         assert_eq!(measured(&metrics, "1"), (1, 2));
-        acks.durable(z(30), at(13));
+        acks.on_durable(z(30), at(13));
         assert_eq!(measured(&metrics, "1"), (3, 22));
-        acks.acked(LinkId(7), z(24), at(103));
+        acks.on_ack(LinkId(7), z(24), at(103));
         assert_eq!(measured(&metrics, "2"), (3, 300));
-        acks.acked(LinkId(7), z(24), || panic!("not once more"));
+        acks.on_ack(LinkId(7), z(24), || panic!("not once more"));
     }
 
     #[test]
     fn proposals_before_a_learner_joined_are_not_measured() {
         let (metrics, mut acks) = rig(1);
-        acks.proposed(&proposals(1..=5));
-        acks.acked(LinkId(7), z(4), || panic!("it has not come so far"));
-        acks.acked(LinkId(7), z(0), at(0));
-        acks.acked(LinkId(7), z(5), || panic!("that was before"));
-        acks.proposed(&proposals(6..=6));
-        acks.acked(LinkId(7), z(6), at(4));
+        acks.on_proposed(&proposals(1..=5));
+        acks.on_ack(LinkId(7), z(4), || panic!("it has not come so far"));
+        acks.on_ack(LinkId(7), z(0), at(0));
+        acks.on_ack(LinkId(7), z(5), || panic!("that was before"));
+        acks.on_proposed(&proposals(6..=6));
+        acks.on_ack(LinkId(7), z(6), at(4));
         assert_eq!(measured(&metrics, "2"), (1, 1));
-        acks.left(LinkId(7));
-        acks.proposed(&proposals(7..=7));
-        acks.acked(LinkId(7), z(7), || panic!("it is gone"));
+        acks.on_left(LinkId(7));
+        acks.on_proposed(&proposals(7..=7));
+        acks.on_ack(LinkId(7), z(7), || panic!("it is gone"));
     }
 
     #[test]
     fn samples_are_bounded_and_can_be_disabled() {
         let (_, mut acks) = rig(1);
         for first in (0..5).map(|hundreds| hundreds * 1000 + 1) {
-            acks.proposed(&proposals(first..=first + 999));
+            acks.on_proposed(&proposals(first..=first + 999));
         }
         assert_eq!(acks.proposed.len(), SAMPLES_MAX);
         let (_, mut off) = rig(0);
-        off.proposed(&proposals(1..=100));
+        off.on_proposed(&proposals(1..=100));
         assert!(off.proposed.is_empty());
         let (metrics, mut back) = rig(1);
-        back.proposed(&proposals(1..=1));
-        back.durable(z(1), at(0));
+        back.on_proposed(&proposals(1..=1));
+        back.on_durable(z(1), at(0));
         assert_eq!(measured(&metrics, "1"), (0, 0), "a clock that was set back");
     }
 }

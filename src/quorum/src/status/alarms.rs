@@ -27,7 +27,7 @@ const DATA_MAY_BE_LOST_SHOWN: Duration = Duration::from_hours(24);
 
 impl Monitor {
     /// Clears the alarm about the sender of a notification, unless the sender is still foreign.
-    pub(crate) fn notified(&self, peer: &Peer, from: ServerId) {
+    pub(crate) fn on_notification(&self, peer: &Peer, from: ServerId) {
         if peer.why_foreign(from).is_none() {
             let alarms = &self.context.alarms;
             alarms.clear_about(AlarmKind::ForeignMember, from);

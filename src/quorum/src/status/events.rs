@@ -45,7 +45,7 @@ impl Recorder {
 
     /// Records why a role has ended. A role in which this server never served is only logged, so
     /// that futile attempts do not flood the record.
-    pub(crate) fn role_ended(&mut self, end: RoleEnd) {
+    pub(crate) fn on_role_ended(&mut self, end: RoleEnd) {
         let served = self.serving.take();
         let was_just_paused = self.was_just_paused();
         self.role_changed_at = Instant::now();
@@ -89,13 +89,13 @@ impl Recorder {
         pause.is_some_and(|pause| pause.end > self.role_changed_at && now < pause.end + AFTERMATH)
     }
 
-    pub(crate) fn serves(&mut self, status: Status, epoch: Epoch) {
+    pub(crate) fn on_serving(&mut self, status: Status, epoch: Epoch) {
         self.serving = Some(status);
         self.role_changed_at = Instant::now();
 
         let event = match status {
             Status::Following(leader) | Status::Observing(leader) => {
-                self.heard_from(leader);
+                self.record_contact(leader);
                 ServerEvent::JoinedLeader { leader, epoch }
             }
             Status::Leading | Status::Looking => ServerEvent::Elected { epoch },
@@ -103,7 +103,7 @@ impl Recorder {
         self.events.record(event);
     }
 
-    pub(crate) fn configured(&mut self, committed: &Membership) {
+    pub(crate) fn on_configured(&mut self, committed: &Membership) {
         let change = describe(&self.committed, committed);
         // The first leader gives the operator's configuration a version, and changes nothing else.
         if change != describe(committed, committed) {
@@ -119,17 +119,17 @@ impl Recorder {
             .retain(|id, _| committed.servers.contains_key(id));
     }
 
-    pub(crate) fn learner_joined(&mut self, member: ServerId) {
-        self.heard_from(member);
+    pub(crate) fn on_learner_joined(&mut self, member: ServerId) {
+        self.record_contact(member);
         self.events.record(ServerEvent::LearnerJoined { member });
     }
 
-    pub(super) fn lost(&mut self, member: ServerId) {
+    pub(super) fn record_loss(&mut self, member: ServerId) {
         self.note_absence(member);
         self.events.record(ServerEvent::Disconnected { member });
     }
 
-    pub(crate) fn heard_from(&mut self, server: ServerId) {
+    pub(crate) fn record_contact(&mut self, server: ServerId) {
         self.absent.remove(&server);
     }
 
@@ -141,7 +141,7 @@ impl Recorder {
         }
     }
 
-    pub(super) fn connections_are(&mut self, connected: BTreeSet<ServerId>) {
+    pub(super) fn update_connections(&mut self, connected: BTreeSet<ServerId>) {
         let before = std::mem::replace(&mut self.connected, connected.clone());
         // A leader knows better from its links: a learner may follow without an election
         // connection.
@@ -151,12 +151,12 @@ impl Recorder {
 
         for &member in before.difference(&connected) {
             if self.committed.servers.contains_key(&member) && !self.absent.contains_key(&member) {
-                self.lost(member);
+                self.record_loss(member);
             }
         }
 
         for &member in connected.difference(&before) {
-            self.heard_from(member);
+            self.record_contact(member);
             self.events.record(ServerEvent::Connected { member });
         }
     }
@@ -184,10 +184,10 @@ mod tests {
         let mut recorder = Recorder::new(membership(THREE), Arc::default());
         let mut committed = membership(THREE);
         committed.version = Zxid(7);
-        recorder.configured(&committed);
+        recorder.on_configured(&committed);
         assert!(texts(&recorder).is_empty());
         committed.servers.remove(&ServerId(3));
-        recorder.configured(&committed);
+        recorder.on_configured(&committed);
         assert!(texts(&recorder)[0].starts_with("applied a reconfiguration that removes server.3"));
     }
 
@@ -196,17 +196,17 @@ mod tests {
         let mut recorder = Recorder::new(membership(THREE), Arc::default());
         let leader = ServerId(3);
         let failure = RoleEnd::Failure("silence".to_owned());
-        recorder.connections_are([leader].into());
-        recorder.serves(Status::Following(leader), Epoch(1));
-        recorder.role_ended(failure.clone());
-        recorder.role_ended(failure.clone());
-        recorder.connections_are([].into());
+        recorder.update_connections([leader].into());
+        recorder.on_serving(Status::Following(leader), Epoch(1));
+        recorder.on_role_ended(failure.clone());
+        recorder.on_role_ended(failure.clone());
+        recorder.update_connections([].into());
         assert_eq!(
             texts(&recorder)[2..],
             ["lost the leader, server 3: silence"]
         );
         assert!(recorder.absent.contains_key(&leader));
-        recorder.heard_from(leader);
+        recorder.record_contact(leader);
         assert!(recorder.absent.is_empty());
     }
 
@@ -214,11 +214,11 @@ mod tests {
     fn pause_explains_lost_contact_until_the_server_serves_again() {
         let mut recorder = Recorder::new(membership(THREE), Arc::default());
         let mut last_event = |is_paused: bool, end: fn(String) -> RoleEnd| {
-            recorder.serves(Status::Following(ServerId(3)), Epoch(1));
+            recorder.on_serving(Status::Following(ServerId(3)), Epoch(1));
             if is_paused {
                 recorder.events.sleep(Instant::now() - AFTERMATH, || {});
             }
-            recorder.role_ended(end("why".to_owned()));
+            recorder.on_role_ended(end("why".to_owned()));
             texts(&recorder).pop().unwrap_or_default()
         };
         assert!(last_event(true, RoleEnd::NoContact).ends_with("its own pause"));
@@ -241,21 +241,21 @@ mod tests {
     fn dropped_election_connection_does_not_date_a_later_outage() {
         let mut recorder = Recorder::new(membership(THREE), Arc::default());
         let other = ServerId(2);
-        recorder.connections_are([other].into());
-        recorder.connections_are([].into());
+        recorder.update_connections([other].into());
+        recorder.update_connections([].into());
         assert!(recorder.absent.contains_key(&other));
-        recorder.connections_are([other].into());
+        recorder.update_connections([other].into());
         assert!(recorder.absent.is_empty());
-        recorder.serves(Status::Leading, Epoch(1));
-        recorder.connections_are([].into());
+        recorder.on_serving(Status::Leading, Epoch(1));
+        recorder.update_connections([].into());
         assert!(recorder.absent.is_empty());
     }
 
     #[test]
     fn neither_a_former_leader_nor_a_stranger_is_absent() {
         let mut recorder = Recorder::new(membership(THREE), Arc::default());
-        recorder.serves(Status::Following(ServerId(3)), Epoch(1));
-        recorder.role_ended(RoleEnd::Successor(ServerId(2)));
+        recorder.on_serving(Status::Following(ServerId(3)), Epoch(1));
+        recorder.on_role_ended(RoleEnd::Successor(ServerId(2)));
         recorder.note_absence(ServerId(99));
         assert!(recorder.absent.is_empty());
     }

@@ -159,7 +159,7 @@ impl QuorumPeer {
             .filter(|id| self.election.net.is_connected(*id))
             .collect();
         let recorder = &mut self.core.lock().monitor.recorder;
-        recorder.connections_are(connected);
+        recorder.update_connections(connected);
     }
 
     /// How long ago this server lost contact with each absent member.

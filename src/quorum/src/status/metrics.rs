@@ -32,7 +32,7 @@ struct Skew {
 }
 
 impl Skew {
-    fn came(&mut self, made: WallTime, now: WallTime) {
+    fn record(&mut self, made: WallTime, now: WallTime) {
         let ms = now.millis_since(made);
         match self.since {
             None => (self.since, self.ms_least) = (Some(now), ms),
@@ -41,7 +41,7 @@ impl Skew {
     }
 
     /// Returns the skew once a minute, and only if too large.
-    fn told(&mut self, now: WallTime) -> Option<i64> {
+    fn take_excessive(&mut self, now: WallTime) -> Option<i64> {
         self.since
             .take_if(|since| now.abs_diff(*since) >= SKEW_MEASURED)?;
         Some(self.ms_least).filter(|ms| millis(ms.saturating_abs()) > SKEW_MAX)
@@ -59,7 +59,7 @@ pub(crate) struct Heard {
 impl Heard {
     /// Records packets that arrived together at `now`. Returns how many milliseconds this clock is
     /// ahead of the leader's, if the skew should be logged now.
-    pub(crate) fn packets(
+    pub(crate) fn on_packets(
         &mut self,
         packets: &[QuorumPacket],
         now: WallTime,
@@ -75,7 +75,7 @@ impl Heard {
                 PacketKind::PROPOSAL => {
                     proposals += 1;
                     if let Some(made) = TxnHeader::time_of(packet.data_or_empty()) {
-                        self.skew.came(made, now);
+                        self.skew.record(made, now);
                         proposed.record(now.millis_since(made));
 
                         if self.uncommitted.len() == UNCOMMITTED_MAX {
@@ -93,7 +93,7 @@ impl Heard {
                 PacketKind::INFORM => {
                     commits += 1;
                     if let Some(made) = TxnHeader::time_of(packet.data_or_empty()) {
-                        self.skew.came(made, now);
+                        self.skew.record(made, now);
                         committed.record(now.millis_since(made));
                     }
                 }
@@ -108,7 +108,7 @@ impl Heard {
             metrics.learner_commit_received_count.add(commits);
         }
 
-        self.skew.told(now)
+        self.skew.take_excessive(now)
     }
 
     /// The time of the oldest proposal, if this commit covers that proposal.
@@ -178,7 +178,7 @@ impl LearnerQueueMetrics {
 }
 
 impl QueueMetrics for LearnerQueueMetrics {
-    fn sent(&self, packets: usize, waited: Duration) {
+    fn record_sent(&self, packets: usize, waited: Duration) {
         // As in Java, the size excludes the packet being dequeued.
         self.size.record(packets.saturating_sub(1) as i64);
         self.wait.record(waited.millis_i64());
@@ -209,27 +209,27 @@ mod tests {
         };
         let proposal = |zxid| with_txn(PacketKind::PROPOSAL, zxid);
         let commit = |zxid| QuorumPacket::new(PacketKind::COMMIT, zxid);
-        heard.packets(
+        heard.on_packets(
             &[proposal(5), proposal(6), proposal(7)],
             WallTime::from_millis(10),
             &metrics,
         );
         assert_eq!(sums(&metrics), ((3, 21), (0, 0)));
         // The proposal of 4 arrived before this server was in sync, so its time is unknown.
-        heard.packets(
+        heard.on_packets(
             &[commit(Zxid(4)), commit(Zxid(5)), commit(Zxid(6))],
             WallTime::from_millis(13),
             &metrics,
         );
         assert_eq!(sums(&metrics), ((3, 21), (2, 20)));
         // The leader's clock is ahead.
-        heard.packets(
+        heard.on_packets(
             &[proposal(8), commit(Zxid(8))],
             WallTime::from_millis(1),
             &metrics,
         );
         assert_eq!(sums(&metrics), ((3, 21), (2, 20)));
-        heard.packets(
+        heard.on_packets(
             &[with_txn(PacketKind::INFORM, 9)],
             WallTime::from_millis(4),
             &metrics,
@@ -238,7 +238,7 @@ mod tests {
         assert_eq!(metrics.learner_proposal_received_count.get(), 4);
         assert_eq!(metrics.learner_commit_received_count.get(), 5);
         for zxid in 10..10_000 {
-            heard.packets(&[proposal(zxid)], WallTime::from_millis(4), &metrics);
+            heard.on_packets(&[proposal(zxid)], WallTime::from_millis(4), &metrics);
         }
         assert_eq!(heard.uncommitted.len(), UNCOMMITTED_MAX);
     }
@@ -253,10 +253,13 @@ mod tests {
             let mut heard = Heard::default();
             let first = WallTime::from_millis(first);
             let late = first + SKEW_MEASURED;
-            assert_eq!(heard.packets(&proposal, first, &metrics), None);
-            assert_eq!(heard.packets(&proposal, late - millis(1), &metrics), None);
-            assert_eq!(heard.packets(&proposal, late, &metrics), told);
-            assert_eq!(heard.packets(&proposal, late, &metrics), None);
+            assert_eq!(heard.on_packets(&proposal, first, &metrics), None);
+            assert_eq!(
+                heard.on_packets(&proposal, late - millis(1), &metrics),
+                None
+            );
+            assert_eq!(heard.on_packets(&proposal, late, &metrics), told);
+            assert_eq!(heard.on_packets(&proposal, late, &metrics), None);
         }
     }
 
@@ -264,8 +267,8 @@ mod tests {
     fn learner_queue_metrics_are_keyed_by_server_id() {
         let metrics = Metrics::default();
         let waits = LearnerQueueMetrics::new(ServerId(3), &metrics);
-        waits.sent(1, Duration::ZERO);
-        waits.sent(11, Duration::from_millis(7));
+        waits.record_sent(1, Duration::ZERO);
+        waits.record_sent(11, Duration::from_millis(7));
         let size = metrics.learner_handler_qp_size.of("3").totals();
         assert_eq!((size.count, size.min, size.max), (2, 0, 10));
         let time = metrics.learner_handler_qp_time_ms.of("3").totals();

@@ -39,7 +39,7 @@ impl Monitor {
         }
     }
 
-    pub(crate) fn became(&mut self, peer: &Peer, status: Status) {
+    pub(crate) fn on_role_change(&mut self, peer: &Peer, status: Status) {
         let metrics = &self.context.stats.metrics;
         self.syncing = None;
         if status == Status::Looking {
@@ -55,14 +55,14 @@ impl Monitor {
     }
 
     /// The leader has accepted this server, and the sync starts.
-    pub(crate) fn registered(&mut self) {
+    pub(crate) fn on_registered(&mut self) {
         self.syncing = Some(Instant::now());
     }
 
-    pub(crate) fn serves(&mut self, peer: &Peer, epoch: Epoch) {
+    pub(crate) fn on_serving(&mut self, peer: &Peer, epoch: Epoch) {
         let status = peer.status();
         let metrics = &self.context.stats.metrics;
-        self.recorder.serves(status, epoch);
+        self.recorder.on_serving(status, epoch);
         self.report_lost_writes(peer);
 
         if let Some(since) = self.unavailable.take() {
@@ -83,24 +83,24 @@ impl Monitor {
         }
     }
 
-    pub(crate) fn sends_diff(&self, peer: &Peer) {
+    pub(crate) fn count_diff(&self, peer: &Peer) {
         let metrics = &self.context.stats.metrics;
         metrics.diff_count.increment();
         let under_way = peer.syncs_under_way(false);
         metrics.inflight_diff_count.record(under_way as i64);
     }
 
-    pub(crate) fn sends_snapshot(&self, peer: &Peer) {
+    pub(crate) fn count_snapshot(&self, peer: &Peer) {
         let metrics = &self.context.stats.metrics;
         metrics.snap_count.increment();
         let under_way = peer.syncs_under_way(true);
         metrics.inflight_snap_count.record(under_way as i64);
     }
 
-    pub(crate) fn learner_left(&mut self, peer: &Peer, server: ServerId) {
+    pub(crate) fn on_learner_left(&mut self, peer: &Peer, server: ServerId) {
         // Learners close their links when they move to the successor.
         if !peer.is_handing_over() {
-            self.recorder.lost(server);
+            self.recorder.record_loss(server);
         }
     }
 }

@@ -115,7 +115,7 @@ async fn leader_advertises_extensions_only_while_all_members_support_them() {
         {
             let mut guard = member.core.lock();
             let core = &mut *guard;
-            core.extensions.role_ended();
+            core.extensions.on_role_ended();
             core.extensions.update(&core.peer, &mut core.outbox);
             member.finish(guard);
         }

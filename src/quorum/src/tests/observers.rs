@@ -24,10 +24,10 @@ async fn sync_enabled_false_applies_only_to_observers() {
         while member.context.role() != PipelineRole::Learner {
             tokio::task::yield_now().await;
         }
-        member.disk_is_ready().await;
+        member.on_disk_ready().await;
         assert_eq!(learner.log.sync_on_append(), waits, "{role} {lines}");
         member.wait_for_the_disk(&mut member.core.lock(), true);
-        member.disk_is_ready().await;
+        member.on_disk_ready().await;
         assert!(learner.log.sync_on_append(), "as a voter");
         member.leave();
         learner.disk.stop();

@@ -33,7 +33,7 @@ impl ClientPort {
                 match next_connection(&listener).await {
                     Ok((socket, remote)) => self.serve(socket, remote),
                     Err(e) => {
-                        if trouble.should_log(&e.to_string(), Instant::now()) {
+                        if trouble.admit(&e.to_string(), Instant::now()) {
                             tracing::warn!("cannot accept on {address}: {e}");
                         }
                         tokio::time::sleep(ACCEPT_RETRY).await;

@@ -83,7 +83,7 @@ async fn flush_outbox(outbox: Arc<Outbox>) {
             let mut slice = TimeSlice::new(Instant::now(), TimeSlice::BRIEF);
             for client in rest.by_ref() {
                 client.flush();
-                if slice.is_over_after_step(false) {
+                if slice.count_step(false) {
                     break;
                 }
             }

@@ -60,7 +60,7 @@ struct PortState {
     address: Option<ListenAddress>,
     /// Whether the address comes from this server's `server.N` line. A port set in zoo.cfg stays
     /// open if the line has none.
-    is_of_line: bool,
+    follows_server_line: bool,
     accepting: Option<AbortHandle>,
 }
 
@@ -152,8 +152,8 @@ impl ClientPort {
     /// port if the line no longer has an address.
     fn follow(self: &Arc<Self>, address: Option<&ListenAddress>) {
         let mut state = self.state.lock();
-        state.is_of_line |= address.is_some();
-        if !state.is_of_line || state.address.as_ref() == address {
+        state.follows_server_line |= address.is_some();
+        if !state.follows_server_line || state.address.as_ref() == address {
             return;
         }
 
@@ -185,7 +185,7 @@ impl ClientPort {
         loop {
             match self.resolve_and_bind(&address).await {
                 Ok(listeners) => return self.accept_on_all(listeners).await,
-                Err(error) if trouble.should_log(&error.to_string(), Instant::now()) => {
+                Err(error) if trouble.admit(&error.to_string(), Instant::now()) => {
                     tracing::error!("cannot listen for clients on {address}, retrying: {error}");
                 }
                 Err(_) => {}

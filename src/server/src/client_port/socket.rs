@@ -233,7 +233,7 @@ impl Socket {
     }
 
     /// Whether the peer has closed. Data sent earlier may still be unread.
-    pub(crate) fn is_peer_gone(&self, cx: &mut Context<'_>) -> bool {
+    pub(crate) fn check_peer_gone(&self, cx: &mut Context<'_>) -> bool {
         match self.fd.poll_read_ready(cx) {
             Poll::Ready(Ok(guard)) => guard.ready().is_read_closed(),
             Poll::Ready(Err(_)) => true,
@@ -457,7 +457,7 @@ mod tests {
             let mut buf = [0; 8];
             let read = poll_fn(|cx| socket.poll_read(cx, &mut buf)).await;
             assert_eq!(read.unwrap(), 0);
-            assert!(poll_fn(|cx| Poll::Ready(socket.is_peer_gone(cx))).await);
+            assert!(poll_fn(|cx| Poll::Ready(socket.check_peer_gone(cx))).await);
         });
     }
 }

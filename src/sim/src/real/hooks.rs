@@ -96,19 +96,19 @@ pub(super) fn reached() -> BTreeSet<&'static str> {
 pub(super) struct Hooks;
 
 impl base::hooks::Simulator for Hooks {
-    fn started(&self, handles: &dyn Any) {
+    fn on_start(&self, handles: &dyn Any) {
         let handles = handles.downcast_ref::<Handles>();
         report(|| Event::Started(handles.expect("the server passes its handles").clone()));
     }
 
-    fn applies(&self, after: Zxid, txn: &[u8]) {
+    fn on_apply(&self, after: Zxid, txn: &[u8]) {
         report(|| Event::Applies {
             after,
             txn: Bytes::copy_from_slice(txn),
         });
     }
 
-    fn exits(&self, why: &dyn std::fmt::Display) {
+    fn on_exit(&self, why: &dyn std::fmt::Display) {
         end_process(End::Failed(why.to_string()));
     }
 
@@ -124,8 +124,8 @@ impl base::hooks::Simulator for Hooks {
         threads::owner().is_some()
     }
 
-    fn may_preempt(&self, point: PreemptionPoint) {
-        threads::may_preempt(point);
+    fn allow_preemption(&self, point: PreemptionPoint) {
+        threads::allow_preemption(point);
     }
 
     /// Every other attempt fails.

@@ -193,7 +193,7 @@ pub(crate) struct Scenario {
     pub state_losses: u64,
     has_log_dir: bool,
     early_commits: bool,
-    /// See `threads::may_preempt`.
+    /// See `threads::allow_preemption`.
     pub preemptions: u64,
     /// How many times longer than its estimated cost a request takes. On a slow CPU the small
     /// simulated workloads fill time slices and queue at the scheduler.

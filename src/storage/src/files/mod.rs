@@ -190,7 +190,7 @@ impl Files {
 
         for (file, path) in open {
             // After an error the blocks are freed all the same, but at once.
-            let _ = reclaim::in_steps(file, path, &pause);
+            let _ = reclaim::free_in_steps(file, path, &pause);
         }
         Ok(())
     }

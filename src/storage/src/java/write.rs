@@ -31,7 +31,7 @@ pub fn write_snapshot(data_dir: &Path, tree: &Tree) -> Result<PathBuf, JavaError
     let beside = path.with_extension("tmp");
 
     let mut file = File::create(&beside).map_err(io("creating", &beside))?;
-    SnapshotWriter::whole_file(tree, |bytes| file.write_all(bytes))
+    SnapshotWriter::write_whole_file(tree, |bytes| file.write_all(bytes))
         .map_err(io("writing", &beside))?;
 
     // The content is durable before the rename, so a power failure leaves a complete snapshot or

@@ -159,7 +159,7 @@ impl Log {
 
         if took > shared.config.fsync_warning_threshold {
             shared.slow_syncs.fetch_add(1, Ordering::Relaxed);
-            if self.slowness.should_log("", Instant::now()) {
+            if self.slowness.admit("", Instant::now()) {
                 self.warn_slow(took);
             }
         }
@@ -382,7 +382,7 @@ impl LogHandle {
         self.write("syncing the log", LogAppender::end_file)
     }
 
-    pub(super) fn state_reached(&self, zxid: Zxid) {
+    pub(super) fn set_state_zxid(&self, zxid: Zxid) {
         self.shared.in_state.fetch_max(zxid, Ordering::Relaxed);
     }
 

@@ -36,7 +36,7 @@ pub(crate) fn open(path: &Path) -> Option<File> {
 
 /// Shrinks and closes a file that was deleted from `path`. `pause` is called before each step, and
 /// returns `false` if the rest must be freed at once. An I/O error in the fsync stops the server.
-pub(crate) fn in_steps(file: File, path: &Path, pause: impl Fn() -> bool) -> io::Result<()> {
+pub(crate) fn free_in_steps(file: File, path: &Path, pause: impl Fn() -> bool) -> io::Result<()> {
     let metadata = file.metadata()?;
     if metadata.nlink() > 0 || !pause() {
         return Ok(());
@@ -85,7 +85,7 @@ mod tests {
             sizes.borrow_mut().push(len / STEP_BYTES);
             goes_on
         };
-        in_steps(file, &path, record).unwrap();
+        free_in_steps(file, &path, record).unwrap();
         record();
         let mut sizes = sizes.into_inner();
         sizes.dedup();

@@ -183,7 +183,7 @@ impl SnapshotReader {
         }
 
         self.tree.add_reserved();
-        self.tree.restored(zxid);
+        self.tree.finish_restore(zxid);
         self.tree.mark_from_snapshot();
         // A file records the zxid at which writing ended. A leader's stream does not.
         if self.is_file {

@@ -54,15 +54,15 @@ impl SnapshotWriter {
     }
 
     /// Passes a whole file to `write`, in pieces.
-    pub(crate) fn whole_file<E>(
+    pub(crate) fn write_whole_file<E>(
         tree: &Tree,
         write: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
         Self::file(tree).write_all(tree, write)
     }
 
-    /// Like [`SnapshotWriter::whole_file`], for a final snapshot.
-    pub(crate) fn whole_final_file<E>(
+    /// Like [`SnapshotWriter::write_whole_file`], for a final snapshot.
+    pub(crate) fn write_whole_final_file<E>(
         tree: &Tree,
         write: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {

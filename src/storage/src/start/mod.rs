@@ -138,7 +138,7 @@ pub fn open_locked(
         }
     }
 
-    view.log.state_reached(marker);
+    view.log.set_state_zxid(marker);
     let files = Files::new(config, view.log.clone(), &view.epochs, Arc::clone(&locks))?;
     let mut storage = Storage {
         log: Log::open(view.log, &layout, Arc::clone(&locks))?,

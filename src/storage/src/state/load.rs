@@ -63,7 +63,7 @@ impl StateVisitor for TreeBuilder {
         if let Some(nodes) = self.nodes.take() {
             nodes.finish(&mut self.tree);
         }
-        self.tree.restored(zxid);
+        self.tree.finish_restore(zxid);
         ops::rebuild_quota_index(&mut self.tree);
     }
 }

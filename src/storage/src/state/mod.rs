@@ -298,7 +298,7 @@ impl StateStore {
                 self.log().last_zxid()
             );
 
-            self.log().state_reached(zxid);
+            self.log().set_state_zxid(zxid);
             let db = self.open(&store)?;
             if !self.is_empty() && self.defers_compaction.swap(false, Ordering::Relaxed) {
                 db.set_options(&[("disable_auto_compactions", "false")])

@@ -216,7 +216,7 @@ impl Storage {
 
     fn staged(&self, tree: &Tree) -> StagedSnapshot {
         let mut staged = self.files.begin_snapshot(Urgency::Background).unwrap();
-        SnapshotWriter::whole_file(tree, |bytes| staged.write(bytes)).unwrap();
+        SnapshotWriter::write_whole_file(tree, |bytes| staged.write(bytes)).unwrap();
         staged
     }
 

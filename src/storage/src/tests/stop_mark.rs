@@ -68,7 +68,7 @@ impl Server {
             Run::JavaStandalone => {
                 let mut file = File::create(self.file(&format!("snapshot.{last:x}"))).unwrap();
                 let write = |bytes: &[u8]| std::io::Write::write_all(&mut file, bytes);
-                SnapshotWriter::whole_file(&tree_of(1..=last), write).unwrap();
+                SnapshotWriter::write_whole_file(&tree_of(1..=last), write).unwrap();
             }
             Run::JavaFollower => fs::write(self.file("currentEpoch"), "0").unwrap(),
         }

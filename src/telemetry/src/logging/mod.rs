@@ -132,7 +132,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_mins(1);
 
 impl RepeatFilter {
     /// Whether the problem should be logged now.
-    pub fn should_log(&mut self, what: &str, now: Instant) -> bool {
+    pub fn admit(&mut self, what: &str, now: Instant) -> bool {
         if let Some((told, at)) = &self.told
             && told == what
             && now < *at + REPEAT_INTERVAL
@@ -145,7 +145,7 @@ impl RepeatFilter {
 
     /// Clears the problem. Returns true if the problem had been logged, in which case the caller
     /// should log the recovery too.
-    pub fn ends(&mut self) -> bool {
+    pub fn clear(&mut self) -> bool {
         self.told.take().is_some()
     }
 }
@@ -349,14 +349,14 @@ mod tests {
         let mut trouble = RepeatFilter::default();
         let now = Instant::now();
         let soon = now + Duration::from_secs(1);
-        assert!(trouble.should_log("refused", now));
-        assert!(!trouble.should_log("refused", soon));
-        assert!(trouble.should_log("timed out", soon));
-        assert!(!trouble.should_log("timed out", soon + REPEAT_INTERVAL / 2));
-        assert!(trouble.should_log("timed out", soon + REPEAT_INTERVAL));
-        assert!(trouble.ends());
-        assert!(!trouble.ends(), "told already");
-        assert!(trouble.should_log("timed out", soon));
+        assert!(trouble.admit("refused", now));
+        assert!(!trouble.admit("refused", soon));
+        assert!(trouble.admit("timed out", soon));
+        assert!(!trouble.admit("timed out", soon + REPEAT_INTERVAL / 2));
+        assert!(trouble.admit("timed out", soon + REPEAT_INTERVAL));
+        assert!(trouble.clear());
+        assert!(!trouble.clear(), "told already");
+        assert!(trouble.admit("timed out", soon));
     }
 
     #[cfg(target_os = "linux")]

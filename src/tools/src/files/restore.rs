@@ -231,7 +231,7 @@ pub fn restore(config: &Config, dir: &Path, target: Target) -> Result<Summary> {
     let (tree, summary) = plan.load_for(config, dir, target)?;
 
     replace_history(config, None, || {
-        install::restored(config, store, tree, manifest.last_zxid())
+        install::install_restored(config, store, tree, manifest.last_zxid())
     })?;
     Ok(summary)
 }

@@ -252,7 +252,7 @@ impl ChangeListener for Clients<'_> {
         self.watches.total() > 0
     }
 
-    fn changed(&mut self, zxid: Zxid, change: Change<'_>) {
+    fn on_changed(&mut self, zxid: Zxid, change: Change<'_>) {
         match change {
             Change::Created { path, acl, .. } => {
                 self.fire(zxid, EventType::NODE_CREATED, path, acl)

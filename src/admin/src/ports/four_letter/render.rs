@@ -41,7 +41,7 @@ pub(super) fn reply(
     match command {
         TelnetClose => Ok(()),
         Ruok => out.write_str("imok"),
-        Alrm => alarms(status, out),
+        Alrm => write_alarms(status, out),
         Rprt => {
             status.refresh_self_check(PAUSE_FOR_COMMANDS);
             writeln!(out, "{}", json!(status.report()))
@@ -50,7 +50,7 @@ pub(super) fn reply(
             let reports = status.report_relay.get().and_then(ReportRelay::reports);
             writeln!(out, "{}", json!(reports))
         }
-        Envi => environment(out),
+        Envi => write_environment(out),
         Gtmk => write!(out, "{}", status.trace_mask.load(Relaxed)),
         Stmk => argument.first_chunk().map_or(Ok(()), |mask| {
             let mask = i64::from_be_bytes(*mask);
@@ -76,10 +76,10 @@ pub(super) fn reply(
         // The only "not serving" response without a trailing newline.
         Hash if !serves => out.write_str(NOT_SERVING),
         _ if !serves => writeln!(out, "{NOT_SERVING}"),
-        Stat | Srvr => server(status, role, command == Stat, out),
-        Mntr => monitor(status, role, out),
-        Cons => connections(status, session, out),
-        Conf => config(status, role, out),
+        Stat | Srvr => write_server(status, role, command == Stat, out),
+        Mntr => write_monitor(status, role, out),
+        Cons => write_connections(status, write_session, out),
+        Conf => write_config(status, role, out),
         Dirs => {
             let [data, log] = status.directory_sizes();
             writeln!(out, "datadir_size: {data}\nlogdir_size: {log}")
@@ -94,11 +94,11 @@ pub(super) fn reply(
         }
         Wchc => {
             let groups = listings::watches_by_session(&status.connections, bytes_max);
-            watches(groups, bytes_max, out)
+            write_watches(groups, bytes_max, out)
         }
         Wchp => {
             let groups = listings::watches_by_path(&status.connections, bytes_max);
-            watches(groups, bytes_max, out)
+            write_watches(groups, bytes_max, out)
         }
         Hash => {
             let mut digests = status.digests().into_iter();
@@ -117,7 +117,7 @@ pub(super) fn reply(
 
 /// A command of its own, because scripts search the response to `srvr` for words that an alarm may
 /// contain.
-fn alarms(status: &Status, out: &mut String) -> fmt::Result {
+fn write_alarms(status: &Status, out: &mut String) -> fmt::Result {
     if let Some(why) = status.outage() {
         writeln!(out, "Not serving: {why}")?;
     }
@@ -126,7 +126,7 @@ fn alarms(status: &Status, out: &mut String) -> fmt::Result {
     alarms.iter().try_for_each(|alarm| writeln!(out, "{alarm}"))
 }
 
-fn environment(out: &mut String) -> fmt::Result {
+fn write_environment(out: &mut String) -> fmt::Result {
     out.write_str("Environment:\n")?;
     for (key, value) in process::environment() {
         writeln!(out, "{key}={value}")?;
@@ -134,7 +134,7 @@ fn environment(out: &mut String) -> fmt::Result {
     Ok(())
 }
 
-fn server(
+fn write_server(
     status: &Status,
     role: Option<ReportedRole>,
     has_clients: bool,
@@ -146,7 +146,7 @@ fn server(
     }
     if has_clients {
         out.write_str("Clients:\n")?;
-        connections(status, |_, _| Ok(()), out)?;
+        write_connections(status, |_, _| Ok(()), out)?;
     }
 
     let summary = status.summary(role);
@@ -175,7 +175,7 @@ fn server(
     }
 }
 
-fn connections(
+fn write_connections(
     status: &Status,
     more_fields: fn(&Client, &mut String) -> fmt::Result,
     out: &mut String,
@@ -192,7 +192,7 @@ fn connections(
     out.write_char('\n')
 }
 
-fn session(client: &Client, out: &mut String) -> fmt::Result {
+fn write_session(client: &Client, out: &mut String) -> fmt::Result {
     let Some(stats) = listings::session_stats(client) else {
         return Ok(());
     };
@@ -213,7 +213,7 @@ fn session(client: &Client, out: &mut String) -> fmt::Result {
     write!(out, ",maxlat={}", stats.max_latency)
 }
 
-fn config(status: &Status, role: Option<ReportedRole>, out: &mut String) -> fmt::Result {
+fn write_config(status: &Status, role: Option<ReportedRole>, out: &mut String) -> fmt::Result {
     let config = &status.config;
     let [plain_port, secure_port] = status.client_ports();
     let [data_dir, log_dir] = status.directory_names();
@@ -252,13 +252,13 @@ fn config(status: &Status, role: Option<ReportedRole>, out: &mut String) -> fmt:
     }
 
     match &status.member {
-        Some(member) => ensemble(status, role, &member.position().membership, out),
+        Some(member) => write_ensemble(status, role, &member.position().membership, out),
         None => Ok(()),
     }
 }
 
 /// The rest of `conf` on a member.
-pub(super) fn ensemble(
+pub(super) fn write_ensemble(
     status: &Status,
     role: Option<ReportedRole>,
     members: &Membership,
@@ -345,7 +345,7 @@ pub(super) fn sets<T, S: Display>(
 }
 
 /// Writes each heading with its items, until the response has `bytes_max`.
-pub(super) fn watches(
+pub(super) fn write_watches(
     groups: impl Iterator<Item = (impl Display, impl IntoIterator<Item: Display>)>,
     bytes_max: usize,
     out: &mut String,
@@ -362,7 +362,7 @@ pub(super) fn watches(
     out.write_char('\n')
 }
 
-fn monitor(status: &Status, role: Option<ReportedRole>, out: &mut String) -> fmt::Result {
+fn write_monitor(status: &Status, role: Option<ReportedRole>, out: &mut String) -> fmt::Result {
     let summary = status.summary(role);
     writeln!(out, "zk_version\t{}", version::FULL)?;
     writeln!(out, "zk_server_state\t{}", summary.mode_name())?;

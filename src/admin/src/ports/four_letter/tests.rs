@@ -245,7 +245,7 @@ fn conf_and_dirs() {
     );
     let members = "server.0=h:2888:3888|i:2889:3889:participant;0.0.0.0:2181\nversion=0";
     let mut text = String::new();
-    render::ensemble(
+    render::write_ensemble(
         &server.status,
         Some(ReportedRole::Leader),
         &members.parse().unwrap(),
@@ -342,7 +342,7 @@ fn short_responses() {
 fn lists_of_watches_are_bounded() {
     let mut text = String::new();
     let groups = [("0x1", ["/p"; 100]); 2];
-    render::watches(groups.into_iter(), 10, &mut text).unwrap();
+    render::write_watches(groups.into_iter(), 10, &mut text).unwrap();
     assert_eq!(text, "0x1\n\t/p\n\t/p\n\n");
 }
 

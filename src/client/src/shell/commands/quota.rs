@@ -120,8 +120,8 @@ fn create(call: &Call<'_>, path: &str, name: &str, number: i64) -> Result<(), Fa
     if client.exists(path, false)?.is_none() {
         return Err(Failed::new(format!("{path} does not exist.")));
     }
-    no_quota_below(client, path)?;
-    no_quota_above(client, path)?;
+    check_no_quota_below(client, path)?;
+    check_no_quota_above(client, path)?;
 
     let open = acl::open();
     let persistent = CreateKind::default();
@@ -173,7 +173,7 @@ fn warn_if_exceeded(call: &Call<'_>, limits: &StatsTrack, used: &StatsTrack) {
     }
 }
 
-fn no_quota_below(client: &Client, path: &str) -> Result<(), Failed> {
+fn check_no_quota_below(client: &Client, path: &str) -> Result<(), Failed> {
     let own = format!("{QUOTA_ROOT}{path}");
     if client.exists(&own, false)?.is_none() {
         return Ok(());
@@ -186,7 +186,7 @@ fn no_quota_below(client: &Client, path: &str) -> Result<(), Failed> {
     })
 }
 
-fn no_quota_above(client: &Client, path: &str) -> Result<(), Failed> {
+fn check_no_quota_above(client: &Client, path: &str) -> Result<(), Failed> {
     for (end, _) in path.match_indices('/').skip(1) {
         let above = &path[..end];
         if client.exists(&limits_path(above), false)?.is_some() {

@@ -80,7 +80,7 @@ impl Server {
         };
         let written = write(&mut ctx, 1, Write::of(op).unwrap(), body, &mut txn);
         let (header, applied) = apply(&mut self.tree, &txn, &mut Unwatched).unwrap();
-        self.pending.applied(header.zxid);
+        self.pending.on_applied(header.zxid);
         let answer = keeper::answer(op, body, &txn, &applied).unwrap_or(applied);
         let outcome = match answer {
             Applied::Error(code) => Err(code),

@@ -88,7 +88,7 @@ impl Server {
                 return;
             };
             let (header, _) = apply(&mut self.tree, &txn, &mut Unwatched).unwrap();
-            self.pending.applied(header.zxid);
+            self.pending.on_applied(header.zxid);
         }
     }
 }

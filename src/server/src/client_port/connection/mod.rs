@@ -195,7 +195,10 @@ impl Connection {
             if self.pacer.is_waiting() {
                 self.read_ahead(cx);
                 let needed_memory = self.needs_memory();
-                ready!(self.pacer.poll_wait(cx, |cx| self.socket.is_peer_gone(cx)));
+                ready!(
+                    self.pacer
+                        .poll_wait(cx, |cx| self.socket.check_peer_gone(cx))
+                );
                 if needed_memory {
                     self.begin_transfer();
                 }
@@ -247,7 +250,7 @@ impl Connection {
                     self.pacer.cancel();
                     self.read_ahead(cx);
                     // A handshake that the client has given up must not move the session.
-                    if self.socket.is_peer_gone(cx) {
+                    if self.socket.check_peer_gone(cx) {
                         return Poll::Ready(Break(()));
                     }
                     ready!(self.poll_handshake(cx));
@@ -257,7 +260,7 @@ impl Connection {
                     self.pacer.cancel();
                     self.read_ahead(cx);
                     // The requests of a client that has given up must not run later.
-                    let is_gone = self.socket.is_peer_gone(cx);
+                    let is_gone = self.socket.check_peer_gone(cx);
                     return if is_gone {
                         Poll::Ready(Break(()))
                     } else {
@@ -354,7 +357,7 @@ impl Connection {
                 return Poll::Ready(Break(()));
             };
 
-            net::io_thread::worked();
+            net::io_thread::count_work();
             let input = &scratch[..n];
             if self.receive_buffer.is_empty() {
                 self.handle(input);
@@ -392,7 +395,7 @@ impl Connection {
                     break;
                 };
                 self.receive_buffer.extend_from_slice(&scratch[..n]);
-                self.pacer.arrived(n);
+                self.pacer.record_arrival(n);
             }
         });
 

@@ -225,7 +225,7 @@ pub(super) fn wake(key: Key, count_max: usize) -> usize {
 }
 
 /// Sometimes preempts a server's thread here, for anything from a moment to a few milliseconds.
-pub(crate) fn may_preempt(point: PreemptionPoint) {
+pub(crate) fn allow_preemption(point: PreemptionPoint) {
     if server().is_none() {
         return;
     }

@@ -147,7 +147,7 @@ pub(crate) fn run(arguments: &DevArgs, environment: &Environment) -> Result<()> 
         let mut interrupt = signal(SignalKind::interrupt())?;
         tokio::select! {
             result = serve(arguments, &flags) => result,
-            () = orphaned(parent), if !arguments.detach => Ok(()),
+            () = wait_until_orphaned(parent), if !arguments.detach => Ok(()),
             _ = terminate.recv() => Ok(()),
             _ = interrupt.recv() => Ok(()),
         }
@@ -159,7 +159,7 @@ pub(crate) fn run(arguments: &DevArgs, environment: &Environment) -> Result<()> 
 }
 
 /// Polls, because a parent-death signal would also come when only a thread of a test runner ends.
-async fn orphaned(parent: u32) {
+async fn wait_until_orphaned(parent: u32) {
     while parent_id() == parent {
         tokio::time::sleep(PARENT_POLL_INTERVAL).await;
     }

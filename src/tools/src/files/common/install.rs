@@ -28,7 +28,7 @@ use crate::common::progress::Progress;
 use crate::files::common::data;
 
 /// Installs `tree` in an empty server. Clients may have seen zxids up to `seen`.
-pub(crate) fn restored(
+pub(crate) fn install_restored(
     config: &Config,
     mut store: Storage,
     mut tree: Tree,

@@ -122,7 +122,7 @@ impl<'a> Advancer<'a> {
         let mut progress = None;
         while !open.is_empty() {
             let window = self.window(open.iter().map(|(gap, _)| *gap));
-            let outcomes = retry(self.client, || self.round(&window))?;
+            let outcomes = retry(self.client, || self.run_round(&window))?;
 
             let tried = Vec::from_iter(open.drain(..window.len()));
             for ((gap, conflicts), outcome) in tried.into_iter().zip(outcomes) {
@@ -158,7 +158,7 @@ impl<'a> Advancer<'a> {
     }
 
     /// Sends one request for each gap. Fails if the connection was lost.
-    fn round(&mut self, gaps: &[Gap<'_>]) -> Result<Vec<Outcome>, ErrorCode> {
+    fn run_round(&mut self, gaps: &[Gap<'_>]) -> Result<Vec<Outcome>, ErrorCode> {
         let client = self.client;
         let mut sent = Vec::new();
         for (gap, current) in gaps.iter().zip(self.read(gaps)?) {
