@@ -1,4 +1,4 @@
-//! A line for each second of a run, and the longest **pause**: a time in which a request waited and
+//! A line for each second of a run, and the longest pause: a time in which a request waited and
 //! no connection got a reply. A percentile hides a pause, because a closed loop sends nothing
 //! meanwhile.
 

@@ -1,7 +1,7 @@
 //! The server's locks, and their order. No other crate of the server depends on parking_lot, so
 //! every lock comes from here.
 //!
-//! A lock from `new` or `default` is a **leaf**: its holder waits for no other lock. Every other
+//! A lock from `new` or `default` is a leaf: its holder waits for no other lock. Every other
 //! lock is created from a [`Rank`]. Tests and the simulator assert the order whenever a thread
 //! takes a lock. A deployed server has the plain locks of parking_lot.
 //!

@@ -2,18 +2,18 @@
 //! knows no connection and no stage. Request threads do none of its work, and never wait longer
 //! than it takes to copy a few znodes.
 //!
-//! A **checkpoint** brings the state in RocksDB up to date with the changes as of one zxid. The
+//! A checkpoint brings the state in RocksDB up to date with the changes as of one zxid. The
 //! frequency depends on how much a restart would have to replay: a checkpoint is due when the log
 //! has grown enough since the last one, so that frequently changed znodes are written only once.
 //!
-//! A **snapshot** is the whole tree in Java's format. One follows each start, and later ones are
+//! A snapshot is the whole tree in Java's format. One follows each start, and later ones are
 //! rare. Snapshots come from the live tree, so they are fuzzy like Java's and do not depend on the
 //! state. Only a snapshot lets the log be purged, so the disk budget reserves space for the next
 //! one. On a tight disk, old history and the state are deleted.
 //!
 //! A start ignores a state that is older than the newest snapshot, so a checkpoint normally
 //! accompanies each snapshot. If most of a large tree has changed, that checkpoint would cost more
-//! than the snapshot, and save no replay. The snapshot then **supersedes** the state, and the next
+//! than the snapshot, and save no replay. The snapshot then supersedes the state, and the next
 //! checkpoint that is due writes a new state. So under sustained writes snapshots and checkpoints
 //! take turns, and nothing is compacted.
 //!

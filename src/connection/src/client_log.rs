@@ -2,7 +2,7 @@
 //!
 //! A frozen process and a dead network are equally silent, but the kernel of a frozen process still
 //! acknowledges packets. So the FIN that ends an expired session's connection doubles as a
-//! **probe**: the socket stays open for a moment, to see whether the FIN is acknowledged. A living
+//! probe: the socket stays open for a moment, to see whether the FIN is acknowledged. A living
 //! session is never probed.
 
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! A queue of unsent bytes, some of which are shared with other connections.
 //!
-//! Responses are encoded into the **tail**, a plain buffer, and usually the tail is all there is.
+//! Responses are encoded into the tail, a plain buffer, and usually the tail is all there is.
 //! Segments precede the tail only if the socket was full, or if the output includes shared bytes.
 //! They are sent with vectored writes.
 

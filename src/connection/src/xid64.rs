@@ -2,7 +2,7 @@
 //!
 //! The protocol differs only in the handshake and in the width of each frame's xid. So both are
 //! translated at the edges of the pipeline, at the cost of a branch for other clients: a request
-//! enters under a 32-bit **alias**, and the output is copied and widened just before it is sent.
+//! enters under a 32-bit alias, and the output is copied and widened just before it is sent.
 //! Responses leave in request order, so a queue maps the aliases back.
 
 use std::collections::VecDeque;

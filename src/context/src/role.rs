@@ -28,8 +28,8 @@ const ROLES: [PipelineRole; 5] = [
     PipelineRole::ReadOnly,
 ];
 
-/// An atomic [`PipelineRole`]. A new role publishes what was prepared for it, such as the sessions' new
-/// deadlines, to the readers that do not hold the tree's lock.
+/// An atomic [`PipelineRole`]. A new role publishes what was prepared for it, such as the sessions'
+/// new deadlines, to the readers that do not hold the tree's lock.
 pub(crate) struct CurrentRole(AtomicU8);
 
 impl CurrentRole {

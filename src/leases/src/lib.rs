@@ -5,7 +5,7 @@
 //! simulators run this code. Java has only the touches.
 //!
 //! The round trips of pings date a member's last contact with the quorum. A member sends to a
-//! client only for a quarter of the session timeout after that contact (the **lease**), so the
+//! client only for a quarter of the session timeout after that contact (the lease), so the
 //! client gives up its locks before the session can expire. The leader tells its followers when
 //! each client was heard, so an election normally does not restart the timeouts.
 //!

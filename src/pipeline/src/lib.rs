@@ -41,8 +41,8 @@
 //!    [`Replica::take_proposal`], sends PROPOSAL, and has the group logged by
 //!    [`Replica::append_own`].
 //! 4. Each follower gets the proposal by [`Replica::append`]. `sync/proposals.rs` gives one copy to
-//!    the sync thread and one to commit. After the fsync, [`Quorum::on_durable`] makes the quorum peer
-//!    send ACK.
+//!    the sync thread and one to commit. After the fsync, [`Quorum::on_durable`] makes the quorum
+//!    peer send ACK.
 //! 5. Once a quorum has acknowledged, the leader sends COMMIT, and each member gets
 //!    [`Replica::deliver`]. Commit passes the group to finalize, even if the member's own fsync has
 //!    not ended yet.

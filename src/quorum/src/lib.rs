@@ -4,7 +4,7 @@
 //!
 //! This crate decides only what depends on the contents of the tree or the stores. No thread owns
 //! the state machine: whichever thread has an input takes the lock around it (the **core**), steps,
-//! and puts packets and writes into the **outbox**. Slow work, such as applying, is **deferred**:
+//! and puts packets and writes into the outbox. Slow work, such as applying, is deferred:
 //! it runs in order after the core is released (`do_one` in `driver`).
 //!
 //! Each part is a folder, and owns its state. [`QuorumPeer::new`] wires the parts, and `driver`
@@ -34,7 +34,7 @@
 //!
 //! **The tree holds only committed transactions.** A proposal stays in the log until a leader
 //! commits it, even across a restart, so truncating the log never undoes anything in the tree. The
-//! exception is **read-only mode**, in which a member without a leader serves reads in local
+//! exception is read-only mode, in which a member without a leader serves reads in local
 //! sessions. Files from Java or from a copy do not say what was committed, so in that mode the
 //! member applies their whole log, as Java does, and may need a snapshot later.
 

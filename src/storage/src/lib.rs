@@ -1,7 +1,7 @@
 //! Storage: makes the tree and its history durable.
 //!
 //! The in-memory tree is the primary copy. On disk, **`version-2` decides**: it holds a
-//! **snapshot**, the **log** of every acknowledged transaction since, the epochs and the member
+//! snapshot, the log of every acknowledged transaction since, the epochs and the member
 //! record, so Java can start there at any time. The **state** in RocksDB holds the tree as of one
 //! exact transaction, the **marker**, and background checkpoints keep it up to date. The state only
 //! lets a start skip the snapshot and most of the log. `disk/layout.rs` lists the files.
@@ -25,7 +25,7 @@
 //!
 //! If Java would start from `version-2` with data, the server has the same tree (`start/view.rs`).
 //! The exceptions are damage: an unmounted `dataLogDir`, a gap in the log, and an unreadable entry
-//! that was acknowledged. After a **final snapshot** a start needs no log (`disk/stop_mark.rs`).
+//! that was acknowledged. After a final snapshot a start needs no log (`disk/stop_mark.rs`).
 //!
 //! The state names its snapshot and its last transaction by their checksums. If `version-2` has
 //! both, and no later snapshot, the server loads the state. Otherwise the server loads the snapshot

@@ -1,8 +1,8 @@
 //! Replays Java's files from the oldest snapshot on, and compares the tree with Java's on the way.
 //!
 //! Since 3.6 each transaction carries the digest of Java's tree. Without digests, each later
-//! snapshot is loaded as a **witness**. A snapshot is fuzzy, so the witness gets the same
-//! transactions as the tree until the two agree.
+//! snapshot is loaded as a reference to compare with. A snapshot is fuzzy, so the reference gets
+//! the same transactions as the tree until the two agree.
 //!
 //! A member's log has a gap wherever a leader sent a snapshot instead. The replay then continues
 //! from that snapshot.
@@ -42,7 +42,7 @@ pub(crate) struct History {
     is_at_end: bool,
     /// The snapshots that the replay has not reached, oldest first.
     snapshots: VecDeque<(Zxid, PathBuf)>,
-    witness: Option<(Zxid, Tree)>,
+    reference: Option<(Zxid, Tree)>,
     /// The last digest differed, so the following ones tell nothing new.
     has_diverged: bool,
     /// The zxid of the snapshot that the tree comes from.
@@ -69,7 +69,7 @@ impl History {
             log: java::logs_after(&config.data_log_dir, tree.applied_zxid(), config.limits)?,
             next: None,
             is_at_end: false,
-            witness: None,
+            reference: None,
             has_diverged: false,
             origin: tree.applied_zxid(),
             ended_sessions: EndedSessions::default(),
@@ -184,8 +184,8 @@ impl History {
         }
         self.has_diverged = differs;
 
-        if let Some((_, witness)) = &mut self.witness {
-            ops::apply(witness, txn, &mut Unwatched)?;
+        if let Some((_, reference)) = &mut self.reference {
+            ops::apply(reference, txn, &mut Unwatched)?;
         }
         self.pass_snapshots(findings);
 
@@ -218,7 +218,7 @@ impl History {
             self.advance(Zxid::MAX, &mut Unwatched, findings)?;
         }
 
-        self.judge_witness(findings);
+        self.compare_with_reference(findings);
         if !findings.has_compared(Subject::Digests) && !findings.has_compared(Subject::Snapshots) {
             findings.doubt(
                 "repeat the trial after Java's next snapshot: the tree could not be compared",
@@ -299,7 +299,7 @@ impl History {
 
     /// Replaces the tree with the next snapshot.
     fn restart(&mut self, findings: &mut Findings) -> Result<(), Error> {
-        self.judge_witness(findings);
+        self.compare_with_reference(findings);
 
         let digest = self.tree.digest_sum();
         // Free the old tree first.
@@ -320,7 +320,7 @@ impl History {
     }
 
     fn pass_snapshots(&mut self, findings: &mut Findings) {
-        let needs_witness = !findings.has_compared(Subject::Digests);
+        let needs_reference = !findings.has_compared(Subject::Digests);
         let applied = self.tree.applied_zxid();
         while self
             .snapshots
@@ -328,33 +328,33 @@ impl History {
             .is_some_and(|(zxid, _)| *zxid <= applied)
         {
             if let Some(file) = self.snapshots.pop_front()
-                && needs_witness
+                && needs_reference
             {
-                self.judge_witness(findings);
+                self.compare_with_reference(findings);
                 match load(&self.config, &file) {
-                    Ok(tree) => self.witness = Some((applied, tree)),
+                    Ok(tree) => self.reference = Some((applied, tree)),
                     Err(_) => findings.skip(Subject::Snapshots, Unchecked::OutsideFiles, 1),
                 }
             }
         }
 
-        let has_witness_converged = self
-            .witness
+        let has_reference_converged = self
+            .reference
             .as_ref()
-            .is_some_and(|(_, witness)| witness.digest_sum() == self.tree.digest_sum());
-        if has_witness_converged {
-            self.judge_witness(findings);
+            .is_some_and(|(_, reference)| reference.digest_sum() == self.tree.digest_sum());
+        if has_reference_converged {
+            self.compare_with_reference(findings);
         }
     }
 
-    fn judge_witness(&mut self, findings: &mut Findings) {
-        let Some((zxid, witness)) = self.witness.take() else {
+    fn compare_with_reference(&mut self, findings: &mut Findings) {
+        let Some((zxid, reference)) = self.reference.take() else {
             return;
         };
 
-        let outcome = if witness.digest_sum() == self.tree.digest_sum() {
+        let outcome = if reference.digest_sum() == self.tree.digest_sum() {
             Outcome::Equal
-        } else if witness.applied_zxid() < witness.exact_from().max(self.tree.exact_from()) {
+        } else if reference.applied_zxid() < reference.exact_from().max(self.tree.exact_from()) {
             Outcome::Unchecked(Unchecked::OutsideFiles)
         } else {
             Outcome::Differs("the tree".to_owned())

@@ -2,10 +2,10 @@
 //! value that its memory ordering allows. That finds an ordering which is enough on x86 and too
 //! weak on Arm. Needs the feature `loom`.
 //!
-//! A **scenario** creates the shipped types, runs threads on them, and returns whether a property
+//! A scenario creates the shipped types, runs threads on them, and returns whether a property
 //! has held. `loom` controls the atomics of [`crate::atomics`] that the scenario creates, and each
 //! [`Mutex`](crate::locks::Mutex) that it locks. Other locks and condition variables must not be
-//! used. A **control** shows that a test can fail: it runs the scenario with [`Weakened`]
+//! used. A control shows that a test can fail: it runs the scenario with [`Weakened`]
 //! orderings, or without one of its steps.
 //!
 //! This module fills three gaps of `loom`, and has a test for each:

@@ -1,4 +1,4 @@
-//! Applies flow control to a **batch**: the requests that one connection handles under one
+//! Applies flow control to a batch: the requests that one connection handles under one
 //! acquisition of the locks.
 //!
 //! A request passes the gate, its connection's own backpressure, the budgets, and last Java's
@@ -35,7 +35,7 @@ pub struct BatchFlow<'a> {
     is_held: bool,
     /// While false, no cost has to be estimated for admission.
     is_admission_contended: bool,
-    /// Large reads must wait. Read under the tree's lock, so no value becomes an orphan between
+    /// Large reads must wait. Read under the tree's lock, so the tree drops no value between
     /// this check and the batch's first read.
     is_output_contended: bool,
 }

@@ -2,7 +2,7 @@
 //! elsewhere.**
 //!
 //! A member may respond for a quarter of the session timeout after its last contact with the
-//! quorum: the **lease**. `zab/PROTOCOL.md` shows why the client then gives up its locks before any
+//! quorum: the lease. `zab/PROTOCOL.md` shows why the client then gives up its locks before any
 //! leader expires the session.
 //!
 //! | | Requests | Output |

@@ -24,7 +24,7 @@
 //!    applies the limit to what it forwards, lowered to the window that the leader announces. A
 //!    Java learner ignores the window, and is disconnected if its requests exhaust the leader's
 //!    account for backlogs.
-//! 4. **A connection's request queue** holds the requests behind its writes, and is limited by
+//! 4. A connection's request queue holds the requests behind its writes, and is limited by
 //!    count and by the estimated `cost` of the responses. A read that is too expensive stays in the
 //!    receive buffer instead.
 //! 5. **The send buffer** blocks its connection above a high-water mark. Only watch events and the

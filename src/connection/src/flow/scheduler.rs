@@ -1,7 +1,7 @@
 //! Shares an I/O thread between slow work and everything else. Java has no equivalent: a slow
 //! request delays all others.
 //!
-//! A **round** is the time between two polls of the thread's sockets. Slow work gets one time slice
+//! A round is the time between two polls of the thread's sockets. Slow work gets one time slice
 //! in each round. Once the slice is used up, further slow work waits in one FIFO queue, and cheap
 //! requests overtake that queue. So a ping waits for one slice and one slow request, however many
 //! connections send slow requests.

@@ -143,7 +143,7 @@ impl SendBuffer {
             let account = self.charge.account();
             let values = values.into_iter();
             self.unsent
-                .splice(values.inspect(|(_, value)| value.charge_when_orphaned(account)));
+                .splice(values.inspect(|(_, value)| value.charge_when_detached(account)));
         }
         self.response_bytes
     }

@@ -2,7 +2,7 @@
 //! `SessionTrackerImpl`, `ExpiryQueue` and the trackers in `quorum`: `LocalSessionTracker`,
 //! `LeaderSessionTracker`, `LearnerSessionTracker`.
 //!
-//! A **local session** is known only to its server, which upgrades it to a global one before its
+//! A local session is known only to its server, which upgrades it to a global one before its
 //! first ephemeral.
 //!
 //! Time is an argument. A touch writes only to the session, so a ping does not modify the shared

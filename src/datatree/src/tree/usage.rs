@@ -1,7 +1,7 @@
 //! Counts the tree's memory, and charges the count to the server's budget.
 //!
-//! The **content** (znodes, ACLs, sessions) is counted in the same way on every member, so a leader
-//! can tell whether a write fits on its followers. The **overhead** depends on this server's
+//! The content (znodes, ACLs, sessions) is counted in the same way on every member, so a leader
+//! can tell whether a write fits on its followers. The overhead depends on this server's
 //! history: free slots of the slab, and what is held for checkpoints.
 
 use base::memory::Account;

@@ -7,7 +7,7 @@
 //! plain allocation, because a copy is cheaper than the count.
 //!
 //! While the tree has a value, the value counts as part of the tree. If the znode changes before
-//! all responses are sent, the value becomes an **orphan**, and is charged to the account of the
+//! all responses are sent, the tree drops the value, which is then charged to the account of the
 //! responses until the last of them is sent. One value never exhausts that account alone, or a very
 //! long child list could not be read while it changes.
 
@@ -40,9 +40,9 @@ struct TreeRef(Arc<Large>);
 #[derive(Debug)]
 struct Large {
     bytes: Box<[u8]>,
-    /// The account to charge when the value becomes an orphan.
+    /// The account to charge when the tree drops the value.
     account: OnceLock<Account>,
-    orphan_charge: OnceLock<Reservation>,
+    detached_charge: OnceLock<Reservation>,
 }
 
 impl Value {
@@ -55,7 +55,7 @@ impl Value {
         Value(Storage::Large(TreeRef(Arc::new(Large {
             bytes,
             account: OnceLock::new(),
-            orphan_charge: OnceLock::new(),
+            detached_charge: OnceLock::new(),
         }))))
     }
 
@@ -112,7 +112,7 @@ impl Drop for TreeRef {
             && let Some(account) = large.account.get()
         {
             let charge = account.reserve(large.bytes.len().min(response_charge_max(account)));
-            let is_first = large.orphan_charge.set(charge).is_ok();
+            let is_first = large.detached_charge.set(charge).is_ok();
             assert!(is_first, "the tree has one reference to a value");
         }
     }
@@ -126,15 +126,18 @@ pub struct SharedValue {
 }
 
 impl SharedValue {
-    /// Names the account to charge if the value becomes an orphan. Call while the tree is still
+    /// Names the account to charge if the tree drops the value. Call while the tree is still
     /// locked.
-    pub fn charge_when_orphaned(&self, account: &Account) {
+    pub fn charge_when_detached(&self, account: &Account) {
         self.large.account.get_or_init(|| account.clone());
     }
 
-    /// The charge for the whole value if it is an orphan, otherwise 0.
+    /// The charge for the whole value if the tree has dropped it, otherwise 0.
     pub fn charged_bytes(&self) -> usize {
-        self.large.orphan_charge.get().map_or(0, Reservation::bytes)
+        self.large
+            .detached_charge
+            .get()
+            .map_or(0, Reservation::bytes)
     }
 
     /// Skips bytes that were sent.
@@ -178,12 +181,12 @@ mod tests {
     }
 
     #[test]
-    fn orphan_is_charged_once_until_its_last_reader_is_done() {
+    fn detached_value_is_charged_once_until_its_last_reader_is_done() {
         let account = Account::with_limit(2 * LARGE);
         let value = Value::new(vec![1; LARGE]);
         let [first, second] = [(); 2].map(|()| value.share(0).expect("the value is large"));
-        first.charge_when_orphaned(&account);
-        second.charge_when_orphaned(&account);
+        first.charge_when_detached(&account);
+        second.charge_when_detached(&account);
         assert_eq!((account.used(), first.charged_bytes()), (0, 0));
         drop(value);
         assert_eq!((account.used(), first.charged_bytes()), (LARGE, LARGE));

@@ -1,7 +1,7 @@
 //! Counts the connections of a client port, and enforces `maxCnxns` and `maxClientCnxns`.
 //!
-//! A connection is **open** until the server ends its output, as after a four-letter command, and
-//! **closing** from then until its task ends, usually because the client has closed too. Only open
+//! A connection is open until the server ends its output, as after a four-letter command, and
+//! closing from then until its task ends, usually because the client has closed too. Only open
 //! connections count towards the limits. Java has no closing connections: it closes at once, which
 //! resets the connection if input is unread, and can lose the last response.
 //!

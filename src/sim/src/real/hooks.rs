@@ -164,5 +164,5 @@ impl base::hooks::Simulator for Hooks {
     }
 }
 
-/// What a server passes to the hook `started`.
+/// What a server passes to the hook `on_start`.
 type Handles = (Arc<Pipeline>, Arc<Checkpoints>);

@@ -383,7 +383,7 @@ fn create_unnamed(dir: &Path) -> io::Result<File> {
 fn check_java_has_stopped(log_dir: &Path) -> Result<(), StorageError> {
     // A header without a `link` shows that Java has written the file.
     if let Some((_, newest)) = java::logs(log_dir)?.pop()
-        && LogFile::open(&newest, 0).is_ok_and(|file| file.link.is_none())
+        && LogFile::open(&newest, 0).is_ok_and(|file| file.predecessor.is_none())
         && !hooks::shares_process()
         && let Some(pid) = java::writer(log_dir)
     {

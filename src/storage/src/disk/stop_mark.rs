@@ -1,7 +1,7 @@
 //! The stop mark, which lets a server start with a new, empty dataLogDir, as in a container with
 //! one volume.
 //!
-//! With `snapshot.atStop`, a clean stop writes a **final snapshot**, which has every transaction of
+//! With `snapshot.atStop`, a clean stop writes a final snapshot, which has every transaction of
 //! the log. The **stop mark** names that snapshot by its checksum. **A start needs no log if the
 //! mark names the newest snapshot, and Java has written no epoch since.** Every server makes the
 //! mark invalid before it acknowledges a write, even without knowing of it:

@@ -140,8 +140,8 @@ pub(crate) fn begins_empty(config: &StorageConfig) -> Result<bool, StorageError>
     let Some((first, path)) = java::logs(&config.data_log_dir)?.into_iter().next() else {
         return Ok(snapshots.iter().all(|(zxid, _)| *zxid == Zxid::ZERO));
     };
-    if let Some(link) = LogFile::open(&path, 0)?.link {
-        return Ok(link == Zxid::ZERO);
+    if let Some(predecessor) = LogFile::open(&path, 0)?.predecessor {
+        return Ok(predecessor == Zxid::ZERO);
     }
 
     let is_first_epoch = first.epoch() == Epoch(1) || config.trusts_missing_snapshot;

@@ -2,8 +2,8 @@
 //!
 //! A disk serves its requests roughly in order, and a cloud volume does so at a fixed rate. At
 //! 125 MiB/s, an fsync of the log behind a table of 32 MiB waits for a quarter of a second. So
-//! snapshots, checkpoints and compactions write in small **steps**. After each step they wait until
-//! the disk has the data, and then **rest** for a multiple of that wait. A slower disk causes
+//! snapshots, checkpoints and compactions write in small steps. After each step they wait until
+//! the disk has the data, and then rest for a multiple of that wait. A slower disk causes
 //! longer rests, so no setting has to describe the disk.
 //!
 //! Background work must still keep up with the log, which only a snapshot lets the server purge.

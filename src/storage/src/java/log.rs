@@ -29,7 +29,7 @@ pub fn all_logs(log_dir: &Path, limits: SnapshotLimits) -> Result<(Zxid, LogFile
         return Err(JavaError::Nothing { dir });
     };
 
-    let is_whole = LogFile::open(&path, 0).is_ok_and(|file| file.link == Some(Zxid::ZERO));
+    let is_whole = LogFile::open(&path, 0).is_ok_and(|file| file.predecessor == Some(Zxid::ZERO));
     let after = if is_whole {
         Zxid::ZERO
     } else {
@@ -126,18 +126,19 @@ impl LogFiles {
 
     fn check_continues(&mut self, entry: LogEntry) -> Result<(), JavaError> {
         let (file, earlier) = self.opened.split_last_mut().expect("the entry has a file");
-        let link = file.link.filter(|_| entry.offset == HEADER_BYTES);
+        let predecessor = file.predecessor.filter(|_| entry.offset == HEADER_BYTES);
         let follows = entry.zxid.follows(self.last);
-        let is_linked = follows && link == Some(self.last);
-        if entry.zxid == self.last.next() || is_linked {
+        let is_successor = follows && predecessor == Some(self.last);
+        if entry.zxid == self.last.next() || is_successor {
             return Ok(());
         }
 
         check_tails(earlier, self.last)?;
         let is_skipped = |zxid: &Zxid| self.last < *zxid && *zxid < entry.zxid;
-        // Java's files have no link, so any jump to the start of an epoch passes, unless it skips a
-        // snapshot.
-        let is_plausible_jump = follows && link.is_none() && !self.snapshots.iter().any(is_skipped);
+        // Java's files have no predecessor, so any jump to the start of an epoch passes, unless it
+        // skips a snapshot.
+        let is_plausible_jump =
+            follows && predecessor.is_none() && !self.snapshots.iter().any(is_skipped);
         if is_plausible_jump {
             return Ok(());
         }
@@ -157,7 +158,7 @@ fn check_tails(files: &mut [LogFile], last: Zxid) -> Result<(), JavaError> {
         .iter_mut()
         .try_for_each(|file| match file.tail(last)? {
             Tail::Cut | Tail::Zeros | Tail::Interrupted => Ok(()),
-            Tail::Torn if file.link.is_some() => Ok(()),
+            Tail::Torn if file.predecessor.is_some() => Ok(()),
             Tail::Torn | Tail::Corrupt => Err(file.damaged()),
         })
 }

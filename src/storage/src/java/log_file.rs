@@ -6,8 +6,8 @@
 //! end      zeros, or the end of the file
 //! ```
 //! Java writes 0 as the dbid, and never interprets the field. Our server stores one more than the
-//! zxid that the file continues. Zxids jump between epochs, so without this **link** the lost end
-//! of an epoch would go unnoticed.
+//! zxid that the file continues. Zxids jump between epochs, so without this predecessor the lost
+//! end of an epoch would go unnoticed.
 
 use std::fs::File;
 use std::io::ErrorKind;
@@ -30,9 +30,9 @@ const SECTOR_BYTES: usize = 512;
 /// The readahead doubles up to this size.
 const READ_BYTES_MAX: usize = 256 << 10;
 
-pub(crate) fn put_header(out: &mut Vec<u8>, link: Option<Zxid>) {
+pub(crate) fn put_header(out: &mut Vec<u8>, predecessor: Option<Zxid>) {
     out.extend_from_slice(MAGIC);
-    out.extend_from_slice(&link.map_or(0, |zxid| zxid.next().0).to_be_bytes());
+    out.extend_from_slice(&predecessor.map_or(0, |zxid| zxid.next().0).to_be_bytes());
 }
 
 pub(crate) fn put_entry(out: &mut Vec<u8>, txn: &[u8]) {
@@ -83,7 +83,7 @@ pub(crate) enum Tail {
 pub(crate) struct LogFile {
     pub path: PathBuf,
     /// The zxid that the file continues. `None` in Java's files.
-    pub link: Option<Zxid>,
+    pub predecessor: Option<Zxid>,
     /// The offset of the next entry. Stays 0 if the header is invalid.
     pub offset: u64,
     file: Arc<File>,
@@ -105,7 +105,7 @@ impl LogFile {
     ) -> Result<LogFile, JavaError> {
         let mut log = LogFile {
             path: path.to_path_buf(),
-            link: None,
+            predecessor: None,
             offset: 0,
             file,
             txn_bytes_max,
@@ -115,7 +115,7 @@ impl LogFile {
 
         let dbid = log.read(0, HEADER_BYTES as usize)?.strip_prefix(MAGIC);
         if let Some(Ok(dbid)) = dbid.map(jute::from_slice::<i64>) {
-            log.link = (dbid > 0).then(|| Zxid(dbid - 1));
+            log.predecessor = (dbid > 0).then(|| Zxid(dbid - 1));
             log.offset = HEADER_BYTES;
         }
         Ok(log)

@@ -18,7 +18,7 @@ use crate::tests::{E1, E2, Server, delete, entry, flip, overwrite, shorten, tree
 const FIRST: i64 = 0x5_0000_0001;
 const LAST: i64 = 0x5_0000_0017;
 
-/// Writes a log as Java does, without a link.
+/// Writes a log as Java does, without a predecessor.
 pub(crate) fn write_log(server: &Server, zxids: &[i64]) -> PathBuf {
     let mut log = LogWriter::create(&server.config.data_log_dir, Zxid(zxids[0])).unwrap();
     for zxid in zxids {

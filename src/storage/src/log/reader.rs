@@ -107,7 +107,7 @@ impl LogReader<'_> {
             let expected = self.next;
             let ended = self.segment.take();
             self.segment = self.open_segment()?;
-            // The end of an epoch may be known only from a link, which has no checksum.
+            // The end of an epoch may be known only from a predecessor, which has no checksum.
             if let Some((mut file, _)) = ended
                 && self.next > expected
                 && file.next()?.is_some_and(|entry| entry.zxid == expected)

@@ -120,10 +120,10 @@ impl SegmentTable {
         Ok(())
     }
 
-    /// Adds the files before those that were scanned, as far as their links reach. Only their first
-    /// entries are read. Java's files are left out, because a snapshot from a leader leaves a gap
-    /// in them (ZOOKEEPER-2846). Our log starts anew at such a snapshot, so the search stops at a
-    /// zxid that `may_be_installed`.
+    /// Adds the files before those that were scanned, as far as their predecessors reach. Only
+    /// their first entries are read. Java's files are left out, because a snapshot from a leader
+    /// leaves a gap in them (ZOOKEEPER-2846). Our log starts anew at such a snapshot, so the search
+    /// stops at a zxid that `may_be_installed`.
     pub(crate) fn add_earlier_files(
         &mut self,
         config: &StorageConfig,
@@ -132,34 +132,34 @@ impl SegmentTable {
         let Some(scanned) = self.segments.first_mut() else {
             return Ok(());
         };
-        let Some((link, whole)) = unscanned(&scanned.path, scanned.first, config) else {
+        let Some((predecessor, whole)) = unscanned(&scanned.path, scanned.first, config) else {
             return Ok(());
         };
 
         scanned.first = whole.first;
         scanned.began_at = whole.began_at;
         scanned.index.extend(whole.index);
-        self.base = link;
+        self.base = predecessor;
 
         let logs = java::logs(&config.data_log_dir)?;
         for (_, path) in logs.iter().rev().filter(|(first, _)| *first < whole.first) {
             if may_be_installed(self.base) {
                 break;
             }
-            let Some((link, segment)) = unscanned(path, self.base, config) else {
+            let Some((predecessor, segment)) = unscanned(path, self.base, config) else {
                 break;
             };
-            self.base = link;
+            self.base = predecessor;
             self.segments.insert(0, segment);
         }
         Ok(())
     }
 }
 
-/// The link and the segment of a file of ours that is expected to end with `last`.
+/// The predecessor and the segment of a file of ours that is expected to end with `last`.
 fn unscanned(path: &Path, last: Zxid, config: &StorageConfig) -> Option<(Zxid, Segment)> {
     let mut file = LogFile::open(path, config.limits.field_bytes_max).ok()?;
-    let link = file.link?;
+    let predecessor = file.predecessor?;
     let first = file.next().ok()??;
     let segment = Segment {
         last,
@@ -167,6 +167,7 @@ fn unscanned(path: &Path, last: Zxid, config: &StorageConfig) -> Option<(Zxid, S
         ..Segment::new(path, first.zxid, file.txn(first), HEADER_BYTES)
     };
 
-    let fits = first.zxid.follows(link) && first.zxid.epoch() == last.epoch() && first.zxid <= last;
-    fits.then_some((link, segment))
+    let fits =
+        first.zxid.follows(predecessor) && first.zxid.epoch() == last.epoch() && first.zxid <= last;
+    fits.then_some((predecessor, segment))
 }

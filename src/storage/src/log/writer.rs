@@ -108,10 +108,10 @@ impl LogAppender {
         // leave a gap.
         self.end_file()?;
 
-        let link = table.lock().last();
+        let predecessor = table.lock().last();
         let epoch = segment.first.epoch();
         // The epoch is announced before the log enters it, or Java could not start after a crash.
-        if epoch != link.epoch() {
+        if epoch != predecessor.epoch() {
             epochs::announce(&self.layout.data, epoch)?;
         }
 
@@ -126,7 +126,7 @@ impl LogAppender {
 
         // The first group is synced before the rename, even if appends are not, so no named file
         // lacks its header.
-        put_header(&mut self.buffer, Some(link));
+        put_header(&mut self.buffer, Some(predecessor));
         let last = active.write(txns, &mut self.buffer)?;
         active.sync()?;
         Self::publish(&staged, &segment.path)?;

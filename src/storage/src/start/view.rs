@@ -153,8 +153,9 @@ impl View {
 
         let mut table = SegmentTable::after(origin.zxid());
         table.scan(&mut files)?;
-        table.add_earlier_files(config, |link| {
-            epochs.may_be_from_leader(link) && snapshots.iter().any(|(zxid, _)| *zxid == link)
+        table.add_earlier_files(config, |predecessor| {
+            epochs.may_be_from_leader(predecessor)
+                && snapshots.iter().any(|(zxid, _)| *zxid == predecessor)
         })?;
 
         let mut view = View {
@@ -361,7 +362,8 @@ fn check_ends(
         let tail = file.tail(last)?;
         let is_before_mark = acknowledged > Some(last);
         // The mark says nothing about a file that Java wrote.
-        let is_ours_after_mark = acknowledged.is_some() && !is_before_mark && file.link.is_some();
+        let is_ours_after_mark =
+            acknowledged.is_some() && !is_before_mark && file.predecessor.is_some();
 
         let may_be_damage = match tail {
             Tail::Cut | Tail::Zeros => false,

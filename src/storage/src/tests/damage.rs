@@ -153,7 +153,7 @@ fn every_bit_flip_in_the_log_is_detected() {
         for offset in first_byte..entry(&log, last).end {
             for bit in 0..8 {
                 overwrite(&log, offset, &[good[offset as usize] ^ 1 << bit]);
-                // A negative link counts as none.
+                // A negative predecessor counts as none.
                 let expected = (offset == 8 && bit == 7).then_some(E1 + 1);
                 assert_eq!(
                     last_zxid(&server),
@@ -170,7 +170,7 @@ fn every_bit_flip_in_the_log_is_detected() {
     check("log.1", entry(&server.file("log.1"), 2).offset, 2);
 }
 
-/// Zxids jump between epochs, so only the links reveal some of these gaps.
+/// Zxids jump between epochs, so only the predecessors reveal some of these gaps.
 #[test]
 fn missing_file_or_end_of_a_file_is_damage() {
     let files: [&[i64]; 5] = [

@@ -201,7 +201,7 @@ fn damage_before_the_checkpoint_is_found_after_the_start_and_given_up() {
     }
 }
 
-/// The start has not read the file, and takes its last zxid from the next file's link.
+/// The start has not read the file, and takes its last zxid from the next file's header.
 #[test]
 fn reader_never_skips_the_end_of_an_epoch() {
     let accidents: [fn(&Server); 2] = [

@@ -22,7 +22,7 @@ fn appends_are_replayed() {
 }
 
 #[test]
-fn each_start_epoch_snapshot_and_full_file_begins_a_linked_file() {
+fn each_start_epoch_snapshot_and_full_file_begins_a_file_that_names_its_predecessor() {
     let mut server = Server::with_logs(&[&[1]]);
     server.config.log_file_bytes = 1000;
     let mut storage = server.open();
@@ -32,10 +32,14 @@ fn each_start_epoch_snapshot_and_full_file_begins_a_linked_file() {
     storage.snapshot(4, 4);
     storage.append([5, E2 + 1]);
     let logs = java::logs(&server.config.data_dir).unwrap().into_iter();
-    let links =
-        logs.map(|(first, path)| (LogFile::open(&path, 0).unwrap().link.unwrap().0, first.0));
+    let predecessors = logs.map(|(first, path)| {
+        (
+            LogFile::open(&path, 0).unwrap().predecessor.unwrap().0,
+            first.0,
+        )
+    });
     assert_eq!(
-        Vec::from_iter(links),
+        Vec::from_iter(predecessors),
         [(0, 1), (1, 2), (3, 4), (4, 5), (5, E2 + 1)]
     );
 }

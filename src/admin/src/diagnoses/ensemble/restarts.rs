@@ -1,10 +1,10 @@
 //! Predicts from the members' self-checks what each member's restart would lead to. Pure.
 //!
-//! A member **may stop** if the others would form a quorum without it, and it would come back. Only
+//! A member may stop if the others would form a quorum without it, and it would come back. Only
 //! new connections count. When a follower stops, the leader stays. When the leader stops, any voter
 //! may succeed it, so all must be able to. A connection that nobody can probe, as with a Java
 //! member, is assumed to work. Anything else for which the checks have no evidence makes the
-//! outlook **unknown**, which forbids the stop and raises no alarm.
+//! outlook `unknown`, which forbids the stop and raises no alarm.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

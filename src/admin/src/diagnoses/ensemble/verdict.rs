@@ -198,10 +198,13 @@ impl Survey {
 
         // A member serves only while it has contact with a quorum, which the tool may be unable to
         // reach.
-        let witness = self.serving().next();
+        let serving_member = self.serving().next();
         let is_possible = quorum.met(|id| serves(id) || is_unreachable(id))
             && quorum.voters().iter().any(|id| is_unreachable(*id));
-        match witness.and_then(|member| member.id).filter(|_| is_possible) {
+        match serving_member
+            .and_then(|member| member.id)
+            .filter(|_| is_possible)
+        {
             Some(id) => (
                 Health::Degraded,
                 format!(

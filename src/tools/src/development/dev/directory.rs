@@ -1,9 +1,9 @@
 //! Manages the directories of `dev`: the temporary one, which disappears even if `dev` gets
 //! SIGKILL, and `--data-dir`, which stays.
 //!
-//! A **janitor** process creates the temporary directory, reads a pipe to its end, and deletes the
-//! directory. `dev` and all members hold the pipe open, so the end comes when nobody can write
-//! another file.
+//! A child process, `dev --janitor`, creates the temporary directory, reads a pipe to its end, and
+//! deletes the directory. `dev` and all members hold the pipe open, so the end comes when nobody
+//! can write another file.
 
 use std::env;
 use std::fs::{self, File};

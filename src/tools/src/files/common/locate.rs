@@ -1,6 +1,6 @@
 //! Finds the files that `history` and `tree` read, also for a user who knows no file's name.
 //!
-//! The **local server** is that of the `zoo.cfg` which `zkServer.sh` would use in the image, or
+//! The local server is that of the `zoo.cfg` which `zkServer.sh` would use in the image, or
 //! else the server without a configuration file, which keeps its data in `./data`. Only commands
 //! that read use this module. A command that changes files must be told which.
 

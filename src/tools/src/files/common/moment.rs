@@ -1,7 +1,7 @@
 //! Finds the zxid that `--time` or `--before` means, in a server's files or in a backup.
 //!
 //! A transaction has the time of its leader's clock, so timestamps can go backwards. A
-//! **candidate** is a place in the history that has a timestamp up to the wanted time, and is
+//! candidate is a place in the history that has a timestamp up to the wanted time, and is
 //! followed by a later one or by the end. Usually there is one. If there are several, the log
 //! cannot tell whether one clock was behind or the other was ahead, so the operator must choose.
 //! Only if the clocks differ by at most [`SKEW_MAX`] is the first taken, which includes no later

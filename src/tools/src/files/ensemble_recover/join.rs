@@ -1,4 +1,4 @@
-//! `--join`: makes this member a part of the ensemble of a running member, the **source**.
+//! `--join`: makes this member a part of the ensemble of a running member, the source.
 //!
 //! The member takes the source's list of members. It keeps its data only if that is provably a
 //! prefix of the source's history. Otherwise the files move into the quarantine, and `version-2`

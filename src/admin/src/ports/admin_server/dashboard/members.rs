@@ -195,8 +195,8 @@ fn diagnose(error: &io::Error) -> String {
     }
 }
 
-/// How long ago contact with a member ended, according to the best witness. The leader exchanges
-/// heartbeats with the member, whereas another member may notice nothing for hours.
+/// How long ago contact with a member ended, according to the most reliable report. The leader
+/// exchanges heartbeats with the member, whereas another member may notice nothing for hours.
 fn absent_for<'a>(id: ServerId, reports: impl Iterator<Item = &'a Report>) -> Option<Duration> {
     let testimonies = reports.filter_map(|report| {
         let (_, age) = report
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn absence_is_dated_by_the_leader_or_else_by_the_latest_witness() {
+    fn absence_is_dated_by_the_leader_or_else_by_the_latest_report() {
         let report = |role: &str, absent: &str| {
             Report::from_json(&format!(
                 r#"{{"state":"serving","role":"{role}","absences":[[{absent}]]}}"#
@@ -366,7 +366,7 @@ mod tests {
             report("leader", "1,3600000"),
         ];
         let reports = reports.map(|report| report.expect("it is an answer"));
-        let age = |witnesses: usize| absent_for(ServerId(1), reports[..witnesses].iter());
+        let age = |count: usize| absent_for(ServerId(1), reports[..count].iter());
         assert_eq!(age(0), None);
         assert_eq!(age(2), Some(Duration::from_secs(1)));
         assert_eq!(age(3), Some(Duration::from_hours(1)));

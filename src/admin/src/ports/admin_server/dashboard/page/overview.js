@@ -38,7 +38,7 @@ function lag({ behind, disk_lag_us }) {
 function member(m) {
   const rows = [];
   const since = m.down_since ?? m.down_noticed;
-  // Without a witness, only the first failed query dates the outage.
+  // If no member reports the absence, only the first failed query dates the outage.
   if (since) rows.push(["since", m.down_since ? `${moment(since)}, ${ago(since)}` : `${moment(since)} or earlier`]);
   if (m.why) rows.push(["why", m.why]);
   if (m.zxid) rows.push(["lag", lag(m)]);
