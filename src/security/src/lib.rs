@@ -2,7 +2,10 @@
 //! bytes carry.
 
 pub mod dns;
+mod io_error;
 pub mod kerberos;
 pub mod sasl;
 pub mod session_key;
 pub mod tls;
+
+pub use io_error::IoError;

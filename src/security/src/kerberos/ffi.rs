@@ -17,7 +17,7 @@ use std::path::Path;
 use std::ptr::{null, null_mut};
 use std::sync::LazyLock;
 
-use super::Error;
+use super::{Action, Error};
 
 /// Selects `krb5.conf`. GSSAPI has no parameter for that.
 pub(super) const CONFIG_VARIABLE: &str = "KRB5_CONFIG";
@@ -146,7 +146,7 @@ impl Context {
         let mut initiator = Name::null(api);
 
         // Kerberos needs one token. Only DCE's variant, which SASL does not use, continues.
-        let reply = api.call("accept the ticket", COMPLETE, |minor, output| {
+        let reply = api.call(Action::AcceptTicket, COMPLETE, |minor, output| {
             // SAFETY: the credentials and the input are live, and the null pointers are for
             // optional parameters.
             unsafe {
@@ -166,7 +166,7 @@ impl Context {
             }
         })?;
 
-        let name = api.call("read the client's name", COMPLETE, |minor, output| {
+        let name = api.call(Action::ReadClientName, COMPLETE, |minor, output| {
             // SAFETY: the successful call above has set the name. The name's type is optional.
             unsafe { (api.gss_display_name)(minor, initiator.handle, output, null_mut()) }
         })?;
@@ -179,14 +179,14 @@ impl Context {
         target: Name,
     ) -> Result<(Context, Vec<u8>), Error> {
         let mut context = Context::new(credentials, target);
-        let token = context.init("get a service ticket", CONTINUE_NEEDED, &[])?;
+        let token = context.init(Action::GetServiceTicket, CONTINUE_NEEDED, &[])?;
         Ok((context, token))
     }
 
     /// Establishes an initiator's context, if the acceptor's reply proves that the acceptor has the
     /// service's key.
     pub(crate) fn verify_reply(&mut self, reply: &[u8]) -> Result<(), Error> {
-        self.init("authenticate the server", COMPLETE, reply)?;
+        self.init(Action::AuthenticateServer, COMPLETE, reply)?;
         Ok(())
     }
 
@@ -194,7 +194,7 @@ impl Context {
     pub(crate) fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, Error> {
         let api = self.credentials.api;
         let input = Input::new(message);
-        api.call("sign a message", COMPLETE, |minor, output| {
+        api.call(Action::SignMessage, COMPLETE, |minor, output| {
             // SAFETY: the context and the input are live, and the null pointer is for an optional
             // result.
             unsafe { (api.gss_wrap)(minor, self.handle, 0, 0, &input, null_mut(), output) }
@@ -206,7 +206,7 @@ impl Context {
     pub(crate) fn unwrap(&mut self, token: &[u8]) -> Result<Vec<u8>, Error> {
         let api = self.credentials.api;
         let input = Input::new(token);
-        api.call("verify a message", COMPLETE, |minor, output| {
+        api.call(Action::VerifyMessage, COMPLETE, |minor, output| {
             // SAFETY: the context and the input are live, and the null pointers are for optional
             // results.
             unsafe { (api.gss_unwrap)(minor, self.handle, &input, output, null_mut(), null_mut()) }
@@ -221,12 +221,7 @@ impl Context {
         }
     }
 
-    fn init(
-        &mut self,
-        action: &'static str,
-        expected: u32,
-        token: &[u8],
-    ) -> Result<Vec<u8>, Error> {
+    fn init(&mut self, action: Action, expected: u32, token: &[u8]) -> Result<Vec<u8>, Error> {
         let api = self.credentials.api;
         api.call(action, expected, |minor, output| {
             // SAFETY: the context is null or live, the other handles and the input are live, and
@@ -300,8 +295,8 @@ impl Credentials {
         };
 
         let action = match usage {
-            Usage::Initiate => "log in to Kerberos",
-            Usage::Accept => "use the keytab",
+            Usage::Initiate => Action::LogIn,
+            Usage::Accept => Action::UseKeytab,
         };
         let handle = null_mut();
         let mut credentials = Credentials { api, handle };
@@ -344,7 +339,7 @@ impl Name {
         let mut name = Name::null(api);
         let text = Input::new(principal.as_bytes());
         let kind = Oid::new(PRINCIPAL_NAME_TYPE);
-        api.call("parse the principal", COMPLETE, |minor, _| {
+        api.call(Action::ParsePrincipal, COMPLETE, |minor, _| {
             // SAFETY: the text and the OID outlive the call, which copies both.
             unsafe { (api.gss_import_name)(minor, &text, &kind, &mut name.handle) }
         })?;
@@ -382,7 +377,10 @@ impl Profile {
 
         // SAFETY: the result is a C string that is static, or valid until this thread's next call.
         let why = unsafe { text((api.error_message)(code.into())) };
-        Err(Error::failed("read krb5.conf", why.unwrap_or_default()))
+        Err(Error::Failed {
+            action: Action::ReadConfig,
+            why: why.unwrap_or_default(),
+        })
     }
 
     pub(crate) fn default_realm(&self) -> Option<String> {
@@ -454,7 +452,7 @@ impl Api {
     /// the output buffer.
     fn call(
         &self,
-        action: &'static str,
+        action: Action,
         expected: u32,
         function: impl FnOnce(&mut u32, &mut Output) -> u32,
     ) -> Result<Vec<u8>, Error> {
@@ -468,7 +466,7 @@ impl Api {
         let detail = Some(self.describe(minor, MINOR_CODE))
             .filter(|text| minor != 0 && !["", "Success", "Unknown code 0"].contains(&&**text));
         let why = detail.unwrap_or_else(|| self.describe(major, MAJOR_CODE));
-        Err(Error::failed(action, why))
+        Err(Error::Failed { action, why })
     }
 
     /// The library's message for a status code. Must run on the thread of the failed call, where

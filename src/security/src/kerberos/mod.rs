@@ -13,7 +13,8 @@ mod ffi;
 pub mod local_name;
 pub mod principal;
 
-use std::ffi::{CStr, CString};
+use std::ffi::{CStr, CString, NulError};
+use std::fmt;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
@@ -23,27 +24,72 @@ use ffi::{CONFIG_VARIABLE, Credentials, Name, Profile, Usage};
 use platform::files::MemoryFile;
 use principal::Principal;
 
+use crate::IoError;
+
 /// Why a Kerberos operation failed. Contains no key material.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
+    /// The library cannot be loaded, or lacks a function. Has the dynamic loader's message.
     #[error(
         "Kerberos needs MIT's GSSAPI library, version 1.18 or later: install the package libgssapi-krb5-2 (Debian, \
          Ubuntu), krb5-libs (Red Hat, Fedora) or krb5 (Homebrew): {0}"
     )]
     NoLibrary(String),
-    /// `why` is the library's message.
+    /// A call into the library has failed. `why` is the library's message.
     #[error("cannot {action}: {why}")]
-    Failed { action: &'static str, why: String },
+    Failed { action: Action, why: String },
+    #[error("cannot create the replay cache: {0}")]
+    NoReplayCache(IoError),
+    /// A name or a path contains a NUL byte, and so cannot become a C string.
+    #[error("cannot pass a name to the GSSAPI library: {0}")]
+    NulInName(NulError),
+    /// A ticket is valid, but [`Principal::parse`] rejects the client's name, or the name is not
+    /// UTF-8.
     #[error("{0:?} is not a supported principal name")]
     UnsupportedName(String),
     #[error("java.security.krb5.conf: {0}")]
-    Config(String),
+    Config(ConfigError),
 }
 
-impl Error {
-    fn failed(action: &'static str, why: impl ToString) -> Error {
-        let why = why.to_string();
-        Error::Failed { action, why }
+/// Why the library would not use the configured `krb5.conf`.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ConfigError {
+    #[error("{} cannot be read: {why}", path.display())]
+    Unreadable { path: PathBuf, why: IoError },
+    /// The environment does not name this file: see [`select_config`].
+    #[error("cannot be applied; set {CONFIG_VARIABLE}={} instead", path.display())]
+    NotSelected { path: PathBuf },
+}
+
+/// What a failed call into the library was meant to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    ReadConfig,
+    ParsePrincipal,
+    UseKeytab,
+    LogIn,
+    GetServiceTicket,
+    AcceptTicket,
+    ReadClientName,
+    AuthenticateServer,
+    SignMessage,
+    VerifyMessage,
+}
+
+impl fmt::Display for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Action::ReadConfig => "read krb5.conf",
+            Action::ParsePrincipal => "parse the principal",
+            Action::UseKeytab => "use the keytab",
+            Action::LogIn => "log in to Kerberos",
+            Action::GetServiceTicket => "get a service ticket",
+            Action::AcceptTicket => "accept the ticket",
+            Action::ReadClientName => "read the client's name",
+            Action::AuthenticateServer => "authenticate the server",
+            Action::SignMessage => "sign a message",
+            Action::VerifyMessage => "verify a message",
+        })
     }
 }
 
@@ -58,16 +104,19 @@ pub fn select_config(path: &Path) -> Result<(), Error> {
 /// Fails unless the library would read `path`. Changes nothing, and does not load the library.
 pub fn check_selected(path: &Path) -> Result<(), Error> {
     // The library would silently skip a file that cannot be read.
-    std::fs::read(path)
-        .map_err(|e| Error::Config(format!("{} cannot be read: {e}", path.display())))?;
+    if let Err(e) = std::fs::read(path) {
+        return Err(Error::Config(ConfigError::Unreadable {
+            path: path.to_owned(),
+            why: e.into(),
+        }));
+    }
     if std::env::var_os(CONFIG_VARIABLE).is_some_and(|current| current == path) {
         return Ok(());
     }
 
-    Err(Error::Config(format!(
-        "cannot be applied; set {CONFIG_VARIABLE}={} instead",
-        path.display()
-    )))
+    Err(Error::Config(ConfigError::NotSelected {
+        path: path.to_owned(),
+    }))
 }
 
 /// The `default_realm` of `krb5.conf`.
@@ -89,7 +138,7 @@ impl Acceptor {
     /// Fails unless the keytab has a key of `principal`.
     pub fn new(keytab: &Path, principal: &str) -> Result<Acceptor, Error> {
         let replay_cache = MemoryFile::create(c"kerberos-replay-cache")
-            .map_err(|e| Error::failed("create the replay cache", e))?;
+            .map_err(|e| Error::NoReplayCache(e.into()))?;
         let acceptor = Acceptor {
             keytab: file_name(keytab)?,
             principal: principal.to_owned(),
@@ -223,5 +272,5 @@ fn file_name(path: &Path) -> Result<CString, Error> {
 }
 
 fn c_string(text: impl Into<Vec<u8>>) -> Result<CString, Error> {
-    CString::new(text).map_err(|e| Error::failed("pass a name to the GSSAPI library", e))
+    CString::new(text).map_err(Error::NulInName)
 }

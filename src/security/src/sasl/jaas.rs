@@ -110,8 +110,10 @@ impl Module {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JaasError {
-    #[error("line {line}: {what}")]
-    Syntax { line: usize, what: &'static str },
+    #[error("line {line}: not of the form Name {{ module.Class required option=\"value\"; }};")]
+    MalformedSection { line: usize },
+    #[error("line {line}: a section should begin here: Name {{ ... }};")]
+    ExpectedSection { line: usize },
     #[error("the section {0} is defined twice")]
     Repeated(String),
 }
@@ -148,16 +150,16 @@ impl Jaas {
     }
 
     pub fn parse(text: &str) -> Result<Jaas, JaasError> {
-        let syntax = |rest: &str, what| {
-            let line = 1 + text[..text.len() - rest.len()].matches('\n').count();
-            JaasError::Syntax { line, what }
-        };
+        let line_of = |rest: &str| 1 + text[..text.len() - rest.len()].matches('\n').count();
 
-        let malformed = "not of the form Name { module.Class required option=\"value\"; };";
         let parsed = terminated(many0(section), filler).parse(text).finish();
-        let (rest, listed) = parsed.map_err(|e| syntax(e.input, malformed))?;
+        let (rest, listed) = parsed.map_err(|e| JaasError::MalformedSection {
+            line: line_of(e.input),
+        })?;
         if !rest.is_empty() {
-            return Err(syntax(rest, "a section should begin here: Name { ... };"));
+            return Err(JaasError::ExpectedSection {
+                line: line_of(rest),
+            });
         }
 
         let mut sections = BTreeMap::new();
@@ -519,7 +521,7 @@ Other { a.B optional; };
     #[test]
     fn syntax_errors_report_their_line() {
         let line = |text| match Jaas::parse(text).unwrap_err() {
-            JaasError::Syntax { line, .. } => line,
+            JaasError::MalformedSection { line } | JaasError::ExpectedSection { line } => line,
             other => panic!("{other}"),
         };
         assert_eq!(line("a"), 1);

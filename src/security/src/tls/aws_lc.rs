@@ -8,6 +8,7 @@
 #![expect(unsafe_code, reason = "the bindings to a C library")]
 
 use std::ffi::{CStr, c_int, c_long, c_ulong};
+use std::fmt;
 use std::ptr::{self, NonNull};
 use std::sync::Arc;
 
@@ -34,8 +35,9 @@ pub(crate) struct Crl {
     pub next_update: i64,
 }
 
+/// Why a certificate chain fails verification, or why a CRL does not apply to the chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum VerifyError {
     #[error("no trusted CA has issued the certificate")]
     UnknownIssuer,
     #[error("the certificate has expired")]
@@ -44,11 +46,20 @@ pub enum Error {
     NotValidYet,
     #[error("the certificate is revoked")]
     Revoked,
-    #[error("{0}")]
-    Other(&'static str),
+    #[error("the certificate is malformed")]
+    Malformed,
+    #[error("a key in the chain is too short")]
+    WeakKey,
+    #[error("the common name violates a name constraint")]
+    CommonNameNotPermitted,
+    #[error("not a complete CRL of the certificate's issuer")]
+    CrlNotApplicable,
+    #[error("out of memory")]
+    OutOfMemory,
+    /// One of AWS-LC's remaining `X509_V_ERR_*` codes, with AWS-LC's message for that code.
+    #[error("{message}")]
+    Library { code: c_int, message: &'static str },
 }
-
-const OUT_OF_MEMORY: Error = Error::Other("out of memory");
 
 impl X509 {
     /// Parses a certificate. Also returns `None` if an extension is invalid, because such a
@@ -190,23 +201,23 @@ pub(crate) fn verify(
     others: &[X509],
     anchor: &X509,
     now: i64,
-) -> Result<Vec<X509>, Error> {
+) -> Result<Vec<X509>, VerifyError> {
     let chain = run(leaf, others, anchor, Check::Chain { now })?;
     if chain.iter().any(X509::has_weak_key) {
-        return Err(Error::Other("a key in the chain is too short"));
+        return Err(VerifyError::WeakKey);
     }
     Ok(chain)
 }
 
 /// Whether `crl` revokes the first certificate of `chain`, which is the result of [`verify`] or a
 /// tail of it. Fails if the CRL has the wrong issuer, signature or scope. Ignores the CRL's dates.
-pub(crate) fn is_revoked(chain: &[X509], crl: &Crl) -> Result<bool, Error> {
+pub(crate) fn is_revoked(chain: &[X509], crl: &Crl) -> Result<bool, VerifyError> {
     let [leaf, others @ .., anchor] = chain else {
-        return Err(Error::UnknownIssuer);
+        return Err(VerifyError::UnknownIssuer);
     };
     match run(leaf, others, anchor, Check::Revocation(crl)) {
         Ok(_) => Ok(false),
-        Err(Error::Revoked) => Ok(true),
+        Err(VerifyError::Revoked) => Ok(true),
         Err(other) => Err(other),
     }
 }
@@ -217,7 +228,12 @@ enum Check<'a> {
     Revocation(&'a Crl),
 }
 
-fn run(leaf: &X509, others: &[X509], anchor: &X509, check: Check<'_>) -> Result<Vec<X509>, Error> {
+fn run(
+    leaf: &X509,
+    others: &[X509],
+    anchor: &X509,
+    check: Check<'_>,
+) -> Result<Vec<X509>, VerifyError> {
     let untrusted = stack(others.iter().map(|other| &*other.raw))?;
     let trusted = stack([&*anchor.raw])?;
     let crls = stack(match check {
@@ -229,13 +245,14 @@ fn run(leaf: &X509, others: &[X509], anchor: &X509, check: Check<'_>) -> Result<
     // it is freed first. The anyPolicy object is static, so freeing it with the parameters does
     // nothing. The chain belongs to the context.
     unsafe {
-        let store = Owned::new(sys::X509_STORE_new(), sys::X509_STORE_free).ok_or(OUT_OF_MEMORY)?;
+        let store = Owned::new(sys::X509_STORE_new(), sys::X509_STORE_free)
+            .ok_or(VerifyError::OutOfMemory)?;
         let owner = Owned::new(sys::X509_STORE_CTX_new(), sys::X509_STORE_CTX_free);
-        let context = owner.as_ref().ok_or(OUT_OF_MEMORY)?.get();
+        let context = owner.as_ref().ok_or(VerifyError::OutOfMemory)?.get();
         if sys::X509_STORE_CTX_init(context, store.get(), leaf.raw.get(), untrusted.get().cast())
             != 1
         {
-            return Err(OUT_OF_MEMORY);
+            return Err(VerifyError::OutOfMemory);
         }
         sys::X509_STORE_CTX_set0_trusted_stack(context, trusted.get().cast());
 
@@ -244,7 +261,7 @@ fn run(leaf: &X509, others: &[X509], anchor: &X509, check: Check<'_>) -> Result<
                 let parameters = sys::X509_STORE_CTX_get0_param(context);
                 let any_policy = sys::OBJ_nid2obj(sys::NID_any_policy);
                 if sys::X509_VERIFY_PARAM_add0_policy(parameters, any_policy) != 1 {
-                    return Err(OUT_OF_MEMORY);
+                    return Err(VerifyError::OutOfMemory);
                 }
                 sys::X509_STORE_CTX_set_time_posix(context, 0, now);
                 sys::X509_STORE_CTX_set_verify_cb(context, Some(on_chain_error));
@@ -264,7 +281,7 @@ fn run(leaf: &X509, others: &[X509], anchor: &X509, check: Check<'_>) -> Result<
         let is_valid = sys::X509_verify_cert(context) == 1;
         sys::ERR_clear_error();
         if !is_valid {
-            return Err(Error::of_code(sys::X509_STORE_CTX_get_error(context)));
+            return Err(VerifyError::of_code(sys::X509_STORE_CTX_get_error(context)));
         }
 
         let chain = sys::X509_STORE_CTX_get0_chain(context).cast();
@@ -273,7 +290,9 @@ fn run(leaf: &X509, others: &[X509], anchor: &X509, check: Check<'_>) -> Result<
             let mut known = others.iter().chain([leaf, anchor]);
             known.find(|one| one.raw.get() == raw).cloned()
         });
-        links.collect::<Option<_>>().ok_or(Error::UnknownIssuer)
+        links
+            .collect::<Option<_>>()
+            .ok_or(VerifyError::UnknownIssuer)
     }
 }
 
@@ -320,41 +339,53 @@ unsafe fn current_error(context: *mut sys::X509_STORE_CTX) -> (c_int, c_int) {
     }
 }
 
-impl Error {
-    fn of_code(code: c_int) -> Error {
+impl VerifyError {
+    fn of_code(code: c_int) -> VerifyError {
         match code {
             // A wrong signature usually comes from another CA with the same name.
             sys::X509_V_ERR_CERT_SIGNATURE_FAILURE
             | sys::X509_V_ERR_DEPTH_ZERO_SELF_SIGNED_CERT
             | sys::X509_V_ERR_SELF_SIGNED_CERT_IN_CHAIN
             | sys::X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT
-            | sys::X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY => Error::UnknownIssuer,
-            sys::X509_V_ERR_CERT_HAS_EXPIRED => Error::Expired,
-            sys::X509_V_ERR_CERT_NOT_YET_VALID => Error::NotValidYet,
-            sys::X509_V_ERR_CERT_REVOKED => Error::Revoked,
-            sys::X509_V_ERR_UNABLE_TO_GET_CRL => {
-                Error::Other("not a complete CRL of the certificate's issuer")
-            }
+            | sys::X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY => VerifyError::UnknownIssuer,
+            sys::X509_V_ERR_CERT_HAS_EXPIRED => VerifyError::Expired,
+            sys::X509_V_ERR_CERT_NOT_YET_VALID => VerifyError::NotValidYet,
+            sys::X509_V_ERR_CERT_REVOKED => VerifyError::Revoked,
+            sys::X509_V_ERR_UNABLE_TO_GET_CRL => VerifyError::CrlNotApplicable,
             _ => {
                 // SAFETY: the result is a static string for every code.
                 let text =
                     unsafe { CStr::from_ptr(sys::X509_verify_cert_error_string(code.into())) };
-                Error::Other(text.to_str().unwrap_or_default())
+                let message = text.to_str().unwrap_or_default();
+                VerifyError::Library { code, message }
             }
         }
     }
 }
 
 /// The variant decides which alert the peer gets.
-impl From<Error> for CertificateError {
-    fn from(error: Error) -> CertificateError {
+impl From<VerifyError> for CertificateError {
+    fn from(error: VerifyError) -> CertificateError {
         match error {
-            Error::UnknownIssuer => CertificateError::UnknownIssuer,
-            Error::Expired => CertificateError::Expired,
-            Error::NotValidYet => CertificateError::NotValidYet,
-            Error::Revoked => CertificateError::Revoked,
-            Error::Other(_) => CertificateError::Other(OtherError(Arc::new(error))),
+            VerifyError::UnknownIssuer => CertificateError::UnknownIssuer,
+            VerifyError::Expired => CertificateError::Expired,
+            VerifyError::NotValidYet => CertificateError::NotValidYet,
+            VerifyError::Revoked => CertificateError::Revoked,
+            _ => CertificateError::Other(OtherError(Arc::new(DebugAsMessage(error)))),
         }
+    }
+}
+
+/// Shows an error's message in the `Debug` form, as in `Other("invalid CA certificate")`. rustls
+/// prints a `CertificateError::Other` with `Debug`, so the log would otherwise show a variant's
+/// name in place of the message.
+#[derive(thiserror::Error)]
+#[error("{0}")]
+struct DebugAsMessage(VerifyError);
+
+impl fmt::Debug for DebugAsMessage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Other").field(&self.0.to_string()).finish()
     }
 }
 
@@ -412,15 +443,15 @@ fn decode<T>(der: &[u8], d2i: Decode<T>, free: Free<T>) -> Option<Owned<T>> {
 /// A stack that borrows its elements.
 fn stack<'a, T: 'a>(
     elements: impl IntoIterator<Item = &'a Owned<T>>,
-) -> Result<Owned<sys::OPENSSL_STACK>, Error> {
+) -> Result<Owned<sys::OPENSSL_STACK>, VerifyError> {
     // SAFETY: the stack is new, and `OPENSSL_sk_free` leaves the elements alone.
     let stack = unsafe { Owned::new(sys::OPENSSL_sk_new_null(), sys::OPENSSL_sk_free) };
-    let stack = stack.ok_or(OUT_OF_MEMORY)?;
+    let stack = stack.ok_or(VerifyError::OutOfMemory)?;
 
     for element in elements {
         // SAFETY: the stack is alive, and only stores the pointer.
         if unsafe { sys::OPENSSL_sk_push(stack.get(), element.get().cast()) } == 0 {
-            return Err(OUT_OF_MEMORY);
+            return Err(VerifyError::OutOfMemory);
         }
     }
     Ok(stack)

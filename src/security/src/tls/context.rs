@@ -21,7 +21,7 @@ use super::key_exchange::{CLIENT_GROUPS, FirstGroup, Group};
 use super::revocation::CrlCache;
 use super::session::Session;
 use super::session_cache::Resumable;
-use super::store::{self, KeyEntry, StoreError};
+use super::store::{self, KeyEntry, KeyError, StoreError, StoreProblem, UnusableKey};
 use super::trust::{ClientVerifier, Purpose, Trust};
 use super::x509::Certificate;
 use super::{PeerError, ServerConfigs, ciphers, names};
@@ -314,7 +314,7 @@ fn load(settings: &Tls) -> Result<Current, StoreError> {
 
     let protocols = settings.protocols;
     let suites = &settings.cipher_suites;
-    let unusable = |e: rustls::Error| store::error(&settings.key_store, e);
+    let unusable = |e: rustls::Error| store::error(&settings.key_store, StoreProblem::Rustls(e));
 
     let resumable = Arc::<Resumable>::default();
     let versions = versions(protocols);
@@ -372,7 +372,8 @@ pub fn for_client(
         tracing::warn!("{warning}");
     }
 
-    client_of(keys, trust, protocols, cipher_suites).map_err(|e| store::error(trust_store, e))
+    client_of(keys, trust, protocols, cipher_suites)
+        .map_err(|e| store::error(trust_store, StoreProblem::Rustls(e)))
 }
 
 /// Builds a client configuration for connecting to the server that has these settings. Trusts only
@@ -390,7 +391,8 @@ pub fn for_own_server(settings: &Tls) -> Result<Arc<ClientConfig>, StoreError> {
     let keys = Keys::read(shown, &mut Vec::new())?;
     let protocols = settings.protocols;
     let suites = &settings.cipher_suites;
-    client_of(Some(keys), trust, protocols, suites).map_err(|e| store::error(store, e))
+    client_of(Some(keys), trust, protocols, suites)
+        .map_err(|e| store::error(store, StoreProblem::Rustls(e)))
 }
 
 fn client_of(
@@ -472,17 +474,17 @@ struct Keys(Vec<Arc<CertifiedKey>>);
 impl Keys {
     fn read(store: &TlsStore, warnings: &mut Vec<String>) -> Result<Arc<Keys>, StoreError> {
         let mut keys = Vec::new();
-        let mut why = Vec::new();
+        let mut unusable = Vec::new();
         for KeyEntry { name, key, chain } in store::read_keys(store)? {
             warn_if_malformed(store, &chain, "a chain that needs it", warnings);
             match certified(key, chain) {
                 Ok(key) => keys.push(Arc::new(key)),
-                Err(e) => why.push(format!("the key '{name}' cannot be used: {e}")),
+                Err(why) => unusable.push(UnusableKey { name, why }),
             }
         }
 
         if keys.is_empty() {
-            Err(store::error(store, why.join("; ")))
+            Err(store::error(store, StoreProblem::NoUsableKey(unusable)))
         } else {
             Ok(Arc::new(Keys(keys)))
         }
@@ -536,15 +538,15 @@ impl Keys {
 fn certified(
     key: PrivateKeyDer<'static>,
     chain: Vec<CertificateDer<'static>>,
-) -> Result<CertifiedKey, String> {
+) -> Result<CertifiedKey, KeyError> {
     // The provider wipes the encoded key.
     let keys = aws_lc_rs::default_provider().key_provider;
-    let key = keys.load_private_key(key).map_err(|e| e.to_string())?;
-    let own = chain.first().ok_or("it has no certificate")?;
-    let own = Certificate::parse(own).ok_or("its certificate cannot be read")?;
+    let key = keys.load_private_key(key).map_err(KeyError::Rejected)?;
+    let own = chain.first().ok_or(KeyError::NoCertificate)?;
+    let own = Certificate::parse(own).ok_or(KeyError::MalformedCertificate)?;
 
     match key.public_key() {
-        Some(public) if *public != *own.key => Err("it does not match its certificate".to_owned()),
+        Some(public) if *public != *own.key => Err(KeyError::CertificateMismatch),
         _ => Ok(CertifiedKey::new(chain, key)),
     }
 }

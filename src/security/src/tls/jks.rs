@@ -21,26 +21,46 @@ const PROTECTOR: [u8; 12] = [
     0x06, 0x0a, 0x2b, 0x06, 0x01, 0x04, 0x01, 0x2a, 0x02, 0x11, 0x01, 0x01,
 ];
 
+/// Why a JKS store cannot be read.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum JksError {
+    #[error("the file is truncated")]
+    Truncated,
+    /// The digest at the end of the file does not match.
+    #[error("the password is wrong, or the file was damaged")]
+    WrongPassword,
+    #[error("not a JKS store")]
+    WrongMagic,
+    #[error("unsupported JKS version {0}")]
+    UnsupportedVersion(u32),
+    #[error("unsupported entry type {0}")]
+    UnsupportedEntry(u32),
+    #[error("unsupported certificate type {0}")]
+    UnsupportedCertificate(String),
+    #[error("the password does not decrypt the key '{alias}'")]
+    WrongKeyPassword { alias: String },
+}
+
 /// Reads the keys and certificates of a store. With an empty password the digest is not checked,
 /// and only certificates, which are not secret, can be read.
-pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, String> {
+pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, JksError> {
     // Java hashes the two bytes of each UTF-16 unit.
     let password: Vec<u8> = password.encode_utf16().flat_map(u16::to_be_bytes).collect();
     let (content, digest) = file
         .split_at_checked(file.len().wrapping_sub(DIGEST_BYTES))
-        .ok_or("the file is truncated")?;
+        .ok_or(JksError::Truncated)?;
     let expected = Sha1::digest([&password[..], WHITENER, content].concat());
     if !password.is_empty() && expected[..] != *digest {
-        return Err("the password is wrong, or the file was damaged".to_owned());
+        return Err(JksError::WrongPassword);
     }
 
     let mut input = Input(content);
     if input.take(4)? != MAGIC {
-        return Err("not a JKS store".to_owned());
+        return Err(JksError::WrongMagic);
     }
     let version = input.u32()?;
     if !(1..=2).contains(&version) {
-        return Err(format!("unsupported JKS version {version}"));
+        return Err(JksError::UnsupportedVersion(version));
     }
 
     let entries = input.u32()?;
@@ -53,8 +73,9 @@ pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, String> {
         match tag {
             1 => {
                 let hidden = input.bytes()?;
-                let key = reveal(hidden, &password)
-                    .ok_or_else(|| format!("the password does not decrypt the key '{alias}'"))?;
+                let Some(key) = reveal(hidden, &password) else {
+                    return Err(JksError::WrongKeyPassword { alias });
+                };
                 let mut chain = Vec::new();
                 for _ in 0..input.u32()? {
                     chain.push(input.certificate(version)?);
@@ -66,7 +87,7 @@ pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, String> {
                 });
             }
             2 => contents.trusted.push(input.certificate(version)?),
-            other => return Err(format!("unsupported entry type {other}")),
+            other => return Err(JksError::UnsupportedEntry(other)),
         }
     }
 
@@ -76,31 +97,31 @@ pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, String> {
 struct Input<'a>(&'a [u8]);
 
 impl<'a> Input<'a> {
-    fn take(&mut self, count: usize) -> Result<&'a [u8], String> {
-        Ok(self.0.split_off(..count).ok_or("the file is truncated")?)
+    fn take(&mut self, count: usize) -> Result<&'a [u8], JksError> {
+        self.0.split_off(..count).ok_or(JksError::Truncated)
     }
 
-    fn u32(&mut self) -> Result<u32, String> {
+    fn u32(&mut self) -> Result<u32, JksError> {
         let bytes = self.take(4)?.try_into().expect("take(4) returns 4 bytes");
         Ok(u32::from_be_bytes(bytes))
     }
 
-    fn bytes(&mut self) -> Result<&'a [u8], String> {
+    fn bytes(&mut self) -> Result<&'a [u8], JksError> {
         let length = self.u32()?;
         self.take(length as usize)
     }
 
-    fn text(&mut self) -> Result<String, String> {
+    fn text(&mut self) -> Result<String, JksError> {
         let length = self.take(2)?;
         let length = usize::from(length[0]) << 8 | usize::from(length[1]);
         Ok(String::from_utf8_lossy(self.take(length)?).into_owned())
     }
 
-    fn certificate(&mut self, version: u32) -> Result<CertificateDer<'static>, String> {
+    fn certificate(&mut self, version: u32) -> Result<CertificateDer<'static>, JksError> {
         if version == 2 {
             let kind = self.text()?;
             if kind != "X.509" {
-                return Err(format!("unsupported certificate type {kind}"));
+                return Err(JksError::UnsupportedCertificate(kind));
             }
         }
         Ok(CertificateDer::from(self.bytes()?.to_vec()))

@@ -26,8 +26,12 @@ pub mod store;
 mod trust;
 mod x509;
 
-pub use error::PeerError;
+pub use aws_lc::VerifyError;
+pub use error::{CrlError, CrlFailure, PeerError};
+pub use jks::JksError;
 pub use key_exchange::ServerConfigs;
+pub use pem::PemError;
+pub use pkcs12::Pkcs12Error;
 
 #[cfg(test)]
 mod tests;

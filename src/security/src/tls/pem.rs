@@ -8,10 +8,53 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use super::contents::{Contents, KeyEntry};
 use super::pbe::{self, Refused};
 
+/// Why a PEM file cannot be read. Lines are counted from 1.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PemError {
+    #[error("not a PEM file: not valid UTF-8")]
+    NotUtf8,
+    #[error("line {line}: END without a matching BEGIN")]
+    UnmatchedEnd { line: usize },
+    #[error("the section {label} has no END line")]
+    MissingEnd { label: String },
+    #[error("the section that ends in line {line} is damaged: {why}")]
+    InvalidBase64 {
+        line: usize,
+        why: base64::DecodeError,
+    },
+    #[error(
+        "line {line}: a private key in the old encrypted form; convert it with openssl pkcs8 -topk8"
+    )]
+    LegacyEncryption { line: usize },
+    #[error("the private key is encrypted, and no password is set")]
+    NoPassword,
+    #[error("the encrypted private key is damaged")]
+    DamagedKey,
+    #[error(
+        "the private key has an unsupported cipher; convert it with openssl pkcs8 -topk8 -v2 aes-256-cbc"
+    )]
+    UnsupportedCipher,
+    #[error("the private key is too expensive to decrypt; encrypt it with fewer iterations")]
+    TooMuchWork,
+    #[error("the password does not decrypt the private key")]
+    WrongPassword,
+}
+
+impl From<Refused> for PemError {
+    fn from(error: Refused) -> PemError {
+        match error {
+            Refused::Malformed => PemError::DamagedKey,
+            Refused::UnknownCipher => PemError::UnsupportedCipher,
+            Refused::TooMuchWork => PemError::TooMuchWork,
+            Refused::WrongPassword => PemError::WrongPassword,
+        }
+    }
+}
+
 /// Reads the certificates and the first key. As in Java, one file can be both key store and trust
 /// store.
-pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, String> {
-    let text = std::str::from_utf8(file).map_err(|_| "not a PEM file: not valid UTF-8")?;
+pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, PemError> {
+    let text = std::str::from_utf8(file).map_err(|_| PemError::NotUtf8)?;
 
     let mut certificates = Vec::new();
     let mut keys = Vec::new();
@@ -39,48 +82,37 @@ pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, String> {
     })
 }
 
-fn decrypt(der: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, String> {
+fn decrypt(der: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, PemError> {
     if password.is_empty() {
-        return Err("the private key is encrypted, and no password is set".to_owned());
+        return Err(PemError::NoPassword);
     }
 
-    let key = pbe::decrypt_key(der, password).map_err(|refused| match refused {
-        Refused::Malformed => "the encrypted private key is damaged",
-        Refused::UnknownCipher => {
-            "the private key has an unsupported cipher; convert it with openssl pkcs8 -topk8 -v2 aes-256-cbc"
-        }
-        Refused::TooMuchWork => {
-            "the private key is too expensive to decrypt; encrypt it with fewer iterations"
-        }
-        Refused::WrongPassword => "the password does not decrypt the private key",
-    })?;
+    let key = pbe::decrypt_key(der, password)?;
     Ok(PrivateKeyDer::Pkcs8(key.into()))
 }
 
 /// The decoded bytes of each BEGIN/END section, with its label. Lines outside a section are
 /// ignored.
-pub(crate) fn sections(text: &str) -> Result<Vec<(&str, Vec<u8>)>, String> {
+pub(crate) fn sections(text: &str) -> Result<Vec<(&str, Vec<u8>)>, PemError> {
     let mut found = Vec::new();
     let mut open: Option<(&str, String)> = None;
-    for (place, line) in (1..).zip(text.lines()) {
+    for (number, line) in (1..).zip(text.lines()) {
         let line = line.trim();
         if let Some(label) = marker(line, "-----BEGIN ") {
             open = Some((label, String::new()));
         } else if let Some(end) = marker(line, "-----END ") {
             let Some((label, base64)) = open.take().filter(|(label, _)| *label == end) else {
-                return Err(format!("line {place}: END without a matching BEGIN"));
+                return Err(PemError::UnmatchedEnd { line: number });
             };
             let der = STANDARD
                 .decode(&base64)
-                .map_err(|e| format!("the section that ends in line {place} is damaged: {e}"))?;
+                .map_err(|why| PemError::InvalidBase64 { line: number, why })?;
             found.push((label, der));
         } else if let Some((_, base64)) = &mut open {
             if line.contains(':') {
                 // A header, as in the legacy format for encrypted keys.
                 if line.contains("ENCRYPTED") {
-                    return Err(format!(
-                        "line {place}: a private key in the old encrypted form; convert it with openssl pkcs8 -topk8"
-                    ));
+                    return Err(PemError::LegacyEncryption { line: number });
                 }
                 continue;
             }
@@ -89,7 +121,9 @@ pub(crate) fn sections(text: &str) -> Result<Vec<(&str, Vec<u8>)>, String> {
     }
 
     match open {
-        Some((label, _)) => Err(format!("the section {label} has no END line")),
+        Some((label, _)) => Err(PemError::MissingEnd {
+            label: label.to_owned(),
+        }),
         None => Ok(found),
     }
 }

@@ -5,6 +5,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use sha1::Sha1;
 use sha2::{Sha224, Sha256, Sha384, Sha512, Sha512_224, Sha512_256};
 
+use self::Pkcs12Error::{Damaged, Unsupported};
 use super::aws_lc::X509;
 use super::contents::{Contents, KeyEntry};
 use super::der::{
@@ -12,21 +13,29 @@ use super::der::{
 };
 use super::pbe::{self, Refused, Secret, pkcs};
 
-type Reason = &'static str;
-const DAMAGED: Reason = "not a PKCS12 store, or the file is damaged";
-const WRONG_PASSWORD: Reason = "the password is wrong, or the file was damaged";
-const UNKNOWN: Reason =
-    "the store uses an unsupported protection algorithm; convert it with keytool -importkeystore";
+/// Why a PKCS12 store cannot be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Pkcs12Error {
+    #[error("not a PKCS12 store, or the file is damaged")]
+    Damaged,
+    #[error("the password is wrong, or the file was damaged")]
+    WrongPassword,
+    #[error(
+        "the store uses an unsupported protection algorithm; convert it with keytool -importkeystore"
+    )]
+    Unsupported,
+    #[error("the store is too expensive to decrypt; convert it with keytool -importkeystore")]
+    TooMuchWork,
+}
 
-const TOO_MUCH_WORK: Reason =
-    "the store is too expensive to decrypt; convert it with keytool -importkeystore";
-
-fn reason(refused: Refused) -> Reason {
-    match refused {
-        Refused::Malformed => DAMAGED,
-        Refused::UnknownCipher => UNKNOWN,
-        Refused::TooMuchWork => TOO_MUCH_WORK,
-        Refused::WrongPassword => WRONG_PASSWORD,
+impl From<Refused> for Pkcs12Error {
+    fn from(error: Refused) -> Pkcs12Error {
+        match error {
+            Refused::Malformed => Damaged,
+            Refused::UnknownCipher => Unsupported,
+            Refused::TooMuchWork => Pkcs12Error::TooMuchWork,
+            Refused::WrongPassword => Pkcs12Error::WrongPassword,
+        }
     }
 }
 
@@ -37,34 +46,34 @@ const TRUSTED: [u8; 12] = [
     0x60, 0x86, 0x48, 0x01, 0x86, 0xf9, 0x66, 0xad, 0xca, 0x7b, 0x01, 0x01,
 ];
 
-pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, String> {
+pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, Pkcs12Error> {
     let mut found = Found::default();
-    let mut store = list(file).ok_or(DAMAGED)?;
+    let mut store = list(file).ok_or(Damaged)?;
     let version = store.number();
-    let (kind, mut content) = store.any().and_then(content).ok_or(DAMAGED)?;
+    let (kind, mut content) = store.any().and_then(content).ok_or(Damaged)?;
     if version != Some(3) || kind != DATA {
-        return Err(UNKNOWN.into());
+        return Err(Unsupported);
     }
 
-    let safes = content.take(OCTET_STRING).ok_or(DAMAGED)?.contents;
+    let safes = content.take(OCTET_STRING).ok_or(Damaged)?.contents;
     if !store.is_empty() {
-        check_mac(store.enter(SEQUENCE).ok_or(DAMAGED)?, password, safes)?;
+        check_mac(store.enter(SEQUENCE).ok_or(Damaged)?, password, safes)?;
     }
 
-    for safe in list(safes).and_then(Reader::all).ok_or(DAMAGED)? {
-        let (kind, mut content) = self::content(safe).ok_or(DAMAGED)?;
+    for safe in list(safes).and_then(Reader::all).ok_or(Damaged)? {
+        let (kind, mut content) = self::content(safe).ok_or(Damaged)?;
         let opened;
         let bags = if kind == DATA {
-            content.take(OCTET_STRING).ok_or(DAMAGED)?.contents
+            content.take(OCTET_STRING).ok_or(Damaged)?.contents
         } else if kind == ENCRYPTED_DATA {
-            let (algorithm, sealed) = encrypted(content).ok_or(DAMAGED)?;
-            opened = pbe::decrypt(algorithm, sealed, password).map_err(reason)?;
+            let (algorithm, sealed) = encrypted(content).ok_or(Damaged)?;
+            opened = pbe::decrypt(algorithm, sealed, password)?;
             &opened
         } else {
-            return Err(UNKNOWN.into());
+            return Err(Unsupported);
         };
 
-        for bag in list(bags).and_then(Reader::all).ok_or(DAMAGED)? {
+        for bag in list(bags).and_then(Reader::all).ok_or(Damaged)? {
             found.add(bag, password)?;
         }
     }
@@ -95,19 +104,19 @@ fn encrypted(mut content: Reader<'_>) -> Option<(Element<'_>, &[u8])> {
 
 /// Verifies the password and the file's integrity. `mac` is: SEQUENCE { algorithm, expected },
 /// salt, rounds
-fn check_mac(mut mac: Reader<'_>, password: &str, content: &[u8]) -> Result<(), Reason> {
-    let mut info = mac.enter(SEQUENCE).ok_or(DAMAGED)?;
-    let mut algorithm = info.enter(SEQUENCE).ok_or(DAMAGED)?;
-    let expected = info.take(OCTET_STRING).ok_or(DAMAGED)?.contents;
-    let salt = mac.take(OCTET_STRING).ok_or(DAMAGED)?.contents;
+fn check_mac(mut mac: Reader<'_>, password: &str, content: &[u8]) -> Result<(), Pkcs12Error> {
+    let mut info = mac.enter(SEQUENCE).ok_or(Damaged)?;
+    let mut algorithm = info.enter(SEQUENCE).ok_or(Damaged)?;
+    let expected = info.take(OCTET_STRING).ok_or(Damaged)?.contents;
+    let salt = mac.take(OCTET_STRING).ok_or(Damaged)?.contents;
     let rounds = if mac.is_empty() {
         1
     } else {
-        mac.number().ok_or(DAMAGED)?
+        mac.number().ok_or(Damaged)?
     };
-    let secret = Secret::new(password, salt, rounds).map_err(reason)?;
+    let secret = Secret::new(password, salt, rounds)?;
 
-    let is_right = match algorithm.take(OBJECT_IDENTIFIER).ok_or(DAMAGED)?.contents {
+    let is_right = match algorithm.take(OBJECT_IDENTIFIER).ok_or(Damaged)?.contents {
         [0x2b, 0x0e, 0x03, 0x02, 0x1a] => secret.verifies::<Sha1>(content, expected),
         [0x60, 0x86, 0x48, 0x01, 0x65, 0x03, 0x04, 0x02, sha2] => match sha2 {
             1 => secret.verifies::<Sha256>(content, expected),
@@ -116,13 +125,13 @@ fn check_mac(mut mac: Reader<'_>, password: &str, content: &[u8]) -> Result<(), 
             4 => secret.verifies::<Sha224>(content, expected),
             5 => secret.verifies::<Sha512_224>(content, expected),
             6 => secret.verifies::<Sha512_256>(content, expected),
-            _ => return Err(UNKNOWN),
+            _ => return Err(Unsupported),
         },
-        _ => return Err(UNKNOWN),
+        _ => return Err(Unsupported),
     };
 
     if !is_right {
-        return Err(WRONG_PASSWORD);
+        return Err(Pkcs12Error::WrongPassword);
     }
     Ok(())
 }
@@ -174,23 +183,23 @@ impl BagAttributes {
 
 impl Found {
     /// Adds the key or the certificate in a bag: SEQUENCE { type, `[0]` value, SET of attributes }
-    fn add(&mut self, bag: Element<'_>, password: &str) -> Result<(), Reason> {
-        let (kind, mut value) = content(bag).ok_or(DAMAGED)?;
-        let attrs = BagAttributes::parse(bag).ok_or(DAMAGED)?;
+    fn add(&mut self, bag: Element<'_>, password: &str) -> Result<(), Pkcs12Error> {
+        let (kind, mut value) = content(bag).ok_or(Damaged)?;
+        let attrs = BagAttributes::parse(bag).ok_or(Damaged)?;
         match kind {
             [12, 10, 1, 1] => {
-                let key = value.take(SEQUENCE).ok_or(DAMAGED)?;
+                let key = value.take(SEQUENCE).ok_or(Damaged)?;
                 self.keys.push((attrs, key.whole.to_vec()));
             }
             [12, 10, 1, 2] => {
-                let sealed = value.take(SEQUENCE).ok_or(DAMAGED)?;
-                let key = pbe::decrypt_key(sealed.whole, password).map_err(reason)?;
+                let sealed = value.take(SEQUENCE).ok_or(Damaged)?;
+                let key = pbe::decrypt_key(sealed.whole, password)?;
                 self.keys.push((attrs, key));
             }
             [12, 10, 1, 3] => {
-                let (kind, mut value) = value.any().and_then(content).ok_or(DAMAGED)?;
+                let (kind, mut value) = value.any().and_then(content).ok_or(Damaged)?;
                 if kind == [9, 22, 1] {
-                    let certificate = value.take(OCTET_STRING).ok_or(DAMAGED)?;
+                    let certificate = value.take(OCTET_STRING).ok_or(Damaged)?;
                     self.certificates
                         .push((attrs, certificate.contents.to_vec()));
                 }
@@ -310,7 +319,7 @@ mod tests {
         let expected = written(SEQUENCE, &[&written(SEQUENCE, &[&sha1]), &hash]);
         let mac = written(SEQUENCE, &[&expected, &salt, &rounds]);
         let refused = read(&open_store(&mac), "").err();
-        assert_eq!(refused.as_deref(), Some(TOO_MUCH_WORK));
+        assert_eq!(refused, Some(Pkcs12Error::TooMuchWork));
 
         let work = written(SEQUENCE, &[&salt, &rounds]);
         let algorithm = written(SEQUENCE, &[&identifier(&[12, 1, 3]), &work]);

@@ -20,10 +20,10 @@ use base::time::WallTime;
 use hashbrown::HashMap;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
-use super::PeerError;
 use super::aws_lc::{self, Crl, X509};
 use super::trust::Trust;
 use super::x509::Certificate;
+use super::{CrlError, CrlFailure, PeerError};
 
 /// A cached CRL is refetched after this time, to pick up changes.
 const FRESH: Duration = Duration::from_secs(30);
@@ -35,7 +35,7 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 const CHAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// A larger CRL counts as unavailable. This is about 100,000 entries, which take about 40 MiB once
 /// parsed.
-const LIST_BYTES_MAX: u64 = 4 << 20;
+pub(super) const LIST_BYTES_MAX: u64 = 4 << 20;
 /// A CRL is valid this long before thisUpdate and after nextUpdate, as in the JDK, because clocks
 /// differ.
 const GRACE_SECONDS: i64 = 15 * 60;
@@ -50,10 +50,8 @@ const LISTS_MAX: usize = 32;
 /// A file's timestamps may miss a second change within this time. The coarsest have steps of 2 s.
 const TIMESTAMP_STEP: Duration = Duration::from_secs(3);
 
-const NO_LIST: &str = "not a valid CRL";
-
 /// A CRL, or the reason why there is none.
-type Loaded = Result<Arc<Crl>, String>;
+type Loaded = Result<Arc<Crl>, CrlError>;
 
 #[derive(Default)]
 pub(crate) struct CrlCache {
@@ -93,7 +91,7 @@ impl Downloads {
         let reusable = last.as_ref().filter(|_| self.is_conditional);
         let condition = reusable.and_then(|last| last.condition.as_deref());
         let Response::Body { bytes, condition } = request(place, condition, until)? else {
-            return Ok(last.ok_or(NO_LIST)?.list);
+            return Ok(last.ok_or(CrlError::Malformed)?.list);
         };
 
         let hash = digest(&SHA256, &bytes);
@@ -132,7 +130,7 @@ struct FetchState {
     asked: Option<Instant>,
     list: Option<Arc<Crl>>,
     /// The error of the last failed fetch.
-    why: String,
+    error: Option<CrlError>,
 }
 
 impl CrlCache {
@@ -174,33 +172,34 @@ impl CrlCache {
         &self,
         places: &[&str],
         began: Instant,
-        is_listed: impl Fn(&Crl) -> Result<bool, String>,
+        is_listed: impl Fn(&Crl) -> Result<bool, CrlError>,
     ) -> Result<(), PeerError> {
         let places = &places[..places.len().min(DISTRIBUTION_POINTS_MAX)];
         if places.is_empty() {
-            return Err(PeerError::RevocationUnknown(
-                "it has no CRL distribution point".to_owned(),
-            ));
+            return Err(PeerError::NoDistributionPoint);
         }
 
-        let mut why = Vec::new();
+        let mut failures = Vec::new();
         // A host that failed recently is retried only if no other host gives a verdict.
         for retries in [false, true] {
-            why.clear();
+            failures.clear();
             for (place, list) in places.iter().zip(self.get_all(places, began, retries)) {
                 match list.and_then(|list| self.ask(place, list, &is_listed)) {
                     Ok(true) => return Err(PeerError::Revoked),
                     Ok(false) => {}
-                    Err(e) => why.push(format!("{place}: {e}")),
+                    Err(why) => failures.push(CrlFailure {
+                        url: (*place).to_owned(),
+                        why,
+                    }),
                 }
             }
 
-            if why.len() < places.len() {
+            if failures.len() < places.len() {
                 return Ok(());
             }
         }
 
-        Err(PeerError::RevocationUnknown(why.join("; ")))
+        Err(PeerError::RevocationUnknown(failures))
     }
 
     /// Checks the fetched CRL and the cached ones. An on-path attacker can send any CRL, including
@@ -211,8 +210,8 @@ impl CrlCache {
         &self,
         place: &str,
         loaded: Arc<Crl>,
-        is_listed: impl Fn(&Crl) -> Result<bool, String>,
-    ) -> Result<bool, String> {
+        is_listed: impl Fn(&Crl) -> Result<bool, CrlError>,
+    ) -> Result<bool, CrlError> {
         let known = self.cached.lock().get(place).cloned();
         let (last_valid, latest) =
             known.map_or((None, None), |known| (known.last_valid, known.latest));
@@ -256,8 +255,8 @@ impl CrlCache {
 
             let mut all = vec![self.get(first, began, retries)];
             all.extend(threads.into_iter().map(|thread| {
-                let thread = thread.map_err(|e| e.to_string())?;
-                thread.join().map_err(|_| "the CRL fetch thread panicked")?
+                let thread = thread.map_err(CrlError::from)?;
+                thread.join().unwrap_or(Err(CrlError::ThreadPanicked))
             }));
             all
         })
@@ -271,7 +270,7 @@ impl CrlCache {
         let list = self.place(place, began);
         let cached = list.try_lock_until(until);
         let cached = cached.filter(|_| Instant::now() < until);
-        let mut cached = cached.ok_or("timed out waiting for the CRL")?;
+        let mut cached = cached.ok_or(CrlError::ChainTimedOut)?;
 
         let counts_a_while = cached.list.is_some() || !retries;
         // Another thread may have fetched the CRL meanwhile.
@@ -282,12 +281,14 @@ impl CrlCache {
             match self.downloads.fetch(place, Instant::now() + TIMEOUT) {
                 Ok(list) => cached.list = Some(list),
                 // The old CRL stays in use until it expires.
-                Err(e) => cached.why = e,
+                Err(e) => cached.error = Some(e),
             }
             cached.asked = Some(Instant::now());
         }
 
-        cached.list.clone().ok_or_else(|| cached.why.clone())
+        // A fetch has ended by now, and has left a CRL or an error.
+        let error = || cached.error.clone().unwrap_or(CrlError::Malformed);
+        cached.list.clone().ok_or_else(error)
     }
 
     fn place(&self, name: &str, now: Instant) -> Arc<Mutex<FetchState>> {
@@ -312,36 +313,36 @@ impl CrlCache {
 
 /// Whether the first certificate of `chain` is revoked. Fails if the CRL is invalid or does not
 /// cover the certificate.
-fn is_listed(chain: &[X509], list: &Crl, now: i64) -> Result<bool, String> {
+fn is_listed(chain: &[X509], list: &Crl, now: i64) -> Result<bool, CrlError> {
     if now < list.this_update - GRACE_SECONDS {
-        return Err("the CRL is dated in the future".to_owned());
+        return Err(CrlError::NotValidYet);
     }
     if now >= list.next_update + GRACE_SECONDS {
-        return Err("the CRL has expired".to_owned());
+        return Err(CrlError::Expired);
     }
 
-    aws_lc::is_revoked(chain, list).map_err(|e| e.to_string())
+    aws_lc::is_revoked(chain, list).map_err(CrlError::Rejected)
 }
 
-fn request(place: &str, condition: Option<&str>, until: Instant) -> Result<Response, String> {
+fn request(place: &str, condition: Option<&str>, until: Instant) -> Result<Response, CrlError> {
     if let Some(path) = place.strip_prefix("file:") {
         let path = path.trim_prefix("//");
         // A device or a pipe could block the thread forever.
         if std::fs::metadata(path).is_ok_and(|about| !about.is_file()) {
-            return Err("not a regular file".to_owned());
+            return Err(CrlError::NotAFile);
         }
 
-        read_file(path, condition, WallTime::now()).map_err(|e| e.to_string())
+        read_file(path, condition, WallTime::now())
     } else if let Some(rest) = place.strip_prefix("http://") {
         http(rest, condition, until)
     } else {
-        Err("only http and file URLs are supported".to_owned())
+        Err(CrlError::UnsupportedUrl)
     }
 }
 
 /// Reads the file, unless the file still has the `known` tag. Always opens the file, which checks
 /// the permissions, and makes NFS fetch the metadata.
-fn read_file(path: &str, known: Option<&str>, now: WallTime) -> io::Result<Response> {
+fn read_file(path: &str, known: Option<&str>, now: WallTime) -> Result<Response, CrlError> {
     let file = File::open(path)?;
     // Taken first, so that a change during the read makes the tag obsolete.
     let condition = file_tag(&file.metadata()?, now);
@@ -369,41 +370,40 @@ fn parse(bytes: Vec<u8>) -> Loaded {
     let list = match bytes.first() {
         Some(0x30) => bytes,
         _ => {
-            let text = std::str::from_utf8(&bytes).map_err(|_| NO_LIST)?;
+            let text = std::str::from_utf8(&bytes).map_err(|_| CrlError::Malformed)?;
             let sections = super::pem::sections(text)?;
             let list = sections.into_iter().find(|(label, _)| *label == "X509 CRL");
-            list.ok_or(NO_LIST)?.1
+            list.ok_or(CrlError::Malformed)?.1
         }
     };
 
-    Ok(Arc::new(Crl::parse(&list).ok_or(NO_LIST)?))
+    Ok(Arc::new(Crl::parse(&list).ok_or(CrlError::Malformed)?))
 }
 
-fn bounded(from: impl Read) -> io::Result<Vec<u8>> {
+fn bounded(from: impl Read) -> Result<Vec<u8>, CrlError> {
     // A growing buffer would leave each thread of the pool with an allocator page for every size on
     // the way.
     let mut bytes = Vec::with_capacity(LIST_BYTES_MAX as usize + 1);
     if from.take(LIST_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > LIST_BYTES_MAX {
-        let why = format!("the CRL is larger than {} MiB", LIST_BYTES_MAX >> 20);
-        return Err(io::Error::other(why));
+        return Err(CrlError::TooLarge);
     }
     Ok(bytes)
 }
 
 /// Fetches `host[:port]/path`. As in Java, follows redirects only to HTTP URLs.
-fn http(rest: &str, condition: Option<&str>, until: Instant) -> Result<Response, String> {
+fn http(rest: &str, condition: Option<&str>, until: Instant) -> Result<Response, CrlError> {
     let mut rest = rest.to_owned();
     for _ in 0..=REDIRECTS_MAX {
         let (authority, path) = match rest.find('/') {
             Some(at) => rest.split_at(at),
             None => (&*rest, "/"),
         };
-        let mut answer = exchange(authority, path, condition, until).map_err(|e| e.to_string())?;
+        let mut answer = exchange(authority, path, condition, until)?;
 
         let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
         let mut head = httparse::Response::new(&mut headers);
         let Ok(httparse::Status::Complete(body)) = head.parse(&answer) else {
-            return Err("not an HTTP response".to_owned());
+            return Err(CrlError::NotHttp);
         };
 
         let mut headers = head.headers.iter();
@@ -420,12 +420,12 @@ fn http(rest: &str, condition: Option<&str>, until: Instant) -> Result<Response,
             (304, _) if condition.is_some() => return Ok(Response::Unchanged),
             (301..=303 | 307 | 308, Some(to)) => {
                 moved(authority, path, &String::from_utf8_lossy(to.value))
-                    .ok_or("redirected to a location that is not a valid http URL")?
+                    .ok_or(CrlError::InvalidRedirect)?
             }
-            (status, _) => return Err(format!("HTTP status {status}")),
+            (status, _) => return Err(CrlError::HttpStatus(status)),
         };
     }
-    Err("too many redirects".to_owned())
+    Err(CrlError::TooManyRedirects)
 }
 
 /// The header line with which a later request asks whether this response has changed.
@@ -469,7 +469,7 @@ fn exchange(
     path: &str,
     condition: Option<&str>,
     until: Instant,
-) -> io::Result<Vec<u8>> {
+) -> Result<Vec<u8>, CrlError> {
     let with_port = match authority.rsplit_once(':') {
         Some((_, port)) if port.parse::<u16>().is_ok() => authority.to_owned(),
         _ => format!("{authority}:80"),
@@ -496,13 +496,13 @@ fn resolve(name: String, until: Instant) -> io::Result<Vec<SocketAddr>> {
 }
 
 /// Tries the addresses sequentially, splitting the remaining time among them.
-fn connect(addresses: &[SocketAddr], until: Instant) -> io::Result<Timed> {
-    let mut failed = io::Error::other("the host name resolves to no address");
+fn connect(addresses: &[SocketAddr], until: Instant) -> Result<Timed, CrlError> {
+    let mut failed = CrlError::NoAddress;
     for (n, address) in addresses.iter().enumerate() {
         let left = (addresses.len() - n) as u32;
         match TcpStream::connect_timeout(address, left_until(until)? / left) {
             Ok(stream) => return Ok(Timed { stream, until }),
-            Err(e) => failed = e,
+            Err(e) => failed = e.into(),
         }
     }
     Err(failed)
@@ -568,15 +568,9 @@ mod tests {
         let list = crl("version-1");
         let at = |now| is_listed(&chain, &list, now);
         assert_eq!(at(list.next_update + 14 * 60), Ok(true));
-        assert_eq!(
-            at(list.next_update + 16 * 60).unwrap_err(),
-            "the CRL has expired"
-        );
+        assert_eq!(at(list.next_update + 16 * 60), Err(CrlError::Expired));
         assert_eq!(at(list.this_update - 14 * 60), Ok(true));
-        assert_eq!(
-            at(list.this_update - 16 * 60).unwrap_err(),
-            "the CRL is dated in the future"
-        );
+        assert_eq!(at(list.this_update - 16 * 60), Err(CrlError::NotValidYet));
     }
 
     #[test]
@@ -735,7 +729,7 @@ mod tests {
 
     /// Fetches `/a/b` from a host that redirects to each of `places` in turn, and then sends a CRL.
     /// Returns the requested paths.
-    fn redirected(places: &[&str]) -> Result<Vec<String>, String> {
+    fn redirected(places: &[&str]) -> Result<Vec<String>, CrlError> {
         let host = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = host.local_addr().unwrap().to_string();
         let moved = places.iter().map(|place| {
@@ -862,14 +856,14 @@ mod tests {
         let encoded = BASE64_STANDARD.encode(std::fs::read(data("chains/none.crl")).unwrap());
         let file = tempfile::NamedTempFile::new().unwrap();
         let place = format!("file:{}", file.path().display());
-        for (label, error) in [("X509 CRL", None), ("CERTIFICATE", Some(NO_LIST))] {
+        for (label, error) in [
+            ("X509 CRL", None),
+            ("CERTIFICATE", Some(CrlError::Malformed)),
+        ] {
             let text = format!("-----BEGIN {label}-----\n{encoded}\n-----END {label}-----\n");
             std::fs::write(&file, text).unwrap();
             assert_eq!(
-                Downloads::default()
-                    .fetch(&place, Instant::now())
-                    .err()
-                    .as_deref(),
+                Downloads::default().fetch(&place, Instant::now()).err(),
                 error
             );
         }
@@ -903,9 +897,20 @@ mod tests {
     }
 
     #[test]
+    fn error_names_each_distribution_point_with_its_reason() {
+        let places = ["ldap://a", "file:///dev/null"];
+        let checked = CrlCache::default().judge(&places, Instant::now(), |_| Ok(false));
+        assert_eq!(
+            checked.unwrap_err().to_string(),
+            "the certificate's revocation status is not known: ldap://a: only http and file URLs \
+             are supported; file:///dev/null: not a regular file"
+        );
+    }
+
+    #[test]
     fn a_device_is_not_read() {
         let told = Downloads::default().fetch("file:///dev/null", Instant::now());
-        assert_eq!(told.unwrap_err(), "not a regular file");
+        assert_eq!(told.unwrap_err(), CrlError::NotAFile);
     }
 
     #[test]

@@ -21,7 +21,7 @@ use super::context::{Current, Dates, TlsContext};
 use super::key_exchange::{CLIENT_GROUPS, FirstGroup, Group};
 use super::session::{Handshake, Session};
 use super::trust::Trust;
-use super::{names, pem, store};
+use super::{PemError, names, pem, store};
 
 pub(super) fn data(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -133,10 +133,7 @@ fn pem_keys_with_the_older_ciphers_of_java_are_read() {
         let read = |password| super::pem::read(file.as_bytes(), password);
         let key = read("secret").unwrap().keys.remove(0).key;
         assert_eq!(key.secret_der(), clear.key.secret_der(), "{file}");
-        assert!(
-            read("wrong").is_err_and(|why| why.contains("does not decrypt")),
-            "{file}"
-        );
+        assert_eq!(read("wrong").err(), Some(PemError::WrongPassword), "{file}");
     }
 }
 

@@ -16,8 +16,9 @@ use rustls::{
     SignatureScheme,
 };
 
-use super::aws_lc::{self, X509};
+use super::aws_lc::{self, VerifyError, X509};
 use super::der::{BIT_STRING, Reader, SEQUENCE};
+use super::store::StoreProblem;
 use super::x509::Certificate;
 use super::{constraints, names};
 
@@ -54,12 +55,13 @@ impl Trust {
     pub(crate) fn new(
         certificates: Vec<CertificateDer<'static>>,
         known: WebPkiSupportedAlgorithms,
-    ) -> Result<Trust, String> {
+    ) -> Result<Trust, StoreProblem> {
         let mut stored = Vec::new();
         let mut anchors = Vec::new();
         let mut hints = Vec::new();
         for (n, der) in certificates.iter().enumerate() {
-            let certificate = parse(der).map_err(|e| format!("certificate {}: {e}", n + 1))?;
+            let certificate = parse(der)
+                .map_err(|why| StoreProblem::MalformedCertificate { number: n + 1, why })?;
             stored.push((certificate.subject.der.to_vec(), certificate.key.to_vec()));
             hints.push(DistinguishedName::from(certificate.subject.der.to_vec()));
             anchors.extend(X509::parse(der).filter(X509::is_ca));
@@ -143,13 +145,12 @@ impl Trust {
             return Err(CertificateError::Other(OtherError(Arc::new(why))));
         }
 
-        let leaf =
-            X509::parse_leaf(own).ok_or(aws_lc::Error::Other("the certificate is malformed"))?;
+        let leaf = X509::parse_leaf(own).ok_or(VerifyError::Malformed)?;
         let others: Vec<X509> = others.iter().filter_map(|der| X509::parse(der)).collect();
 
         // AWS-LC tries only one issuer of a name, but a store has two while a CA's key is being
         // replaced.
-        let mut why = aws_lc::Error::UnknownIssuer;
+        let mut why = VerifyError::UnknownIssuer;
         for anchor in &self.anchors {
             let issuers = issuers_below(anchor, &others);
             if !issuers.iter().any(|issuer| leaf.names_as_issuer(issuer)) {
@@ -158,8 +159,8 @@ impl Trust {
 
             match aws_lc::verify(&leaf, &issuers[1..], anchor, now.as_secs().cast_signed()) {
                 Ok(chain) if constraints::allow_common_name(&chain) => return Ok(chain),
-                Ok(_) => why = aws_lc::Error::Other("the common name violates a name constraint"),
-                Err(aws_lc::Error::UnknownIssuer) => {}
+                Ok(_) => why = VerifyError::CommonNameNotPermitted,
+                Err(VerifyError::UnknownIssuer) => {}
                 Err(other) => why = other,
             }
         }
