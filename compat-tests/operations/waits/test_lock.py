@@ -211,8 +211,10 @@ def test_rights(start_server, ask, tool):
 
     assert_refused("/closed", "no permission to read")
     assert_refused("/closed/not/there", "no permission to read")
+    assert "denied" not in dashboard("/closed")
     root.do("setACL", calls.set_acl("/", calls.acl((calls.READ, "world", "anyone"))))
     assert_refused("/open", "all permissions on the root")
+    assert dashboard("/open")["denied"] is True
 
 
 @pytest.mark.openssl

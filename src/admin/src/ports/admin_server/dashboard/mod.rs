@@ -160,7 +160,10 @@ impl Dashboard {
                 inquiry.warnings.push(ONLY_OWN_CLIENTS.to_owned());
                 json!(clients::public_page(&asked.status, order, offset))
             }
-            _ if !asked.may_operate() => return Ok(error(NOT_AN_OPERATOR)),
+            _ if !asked.may_operate() => {
+                // `denied` makes the page ask the viewer to sign in.
+                return Ok(json!({ "error": NOT_AN_OPERATOR, "denied": true }));
+            }
             View::Events => json!({ "events": events::gather(&mut inquiry, Period::ALWAYS)? }),
             View::Sessions => json!(clients::gather(&mut inquiry, order, offset)?),
             View::Session => {

@@ -20,5 +20,6 @@ export async function ask(what, args) {
   return json;
 }
 
-export const refusal = (error) =>
-  error.includes("all permissions") ? "Shown to users with all permissions on /. Sign in on the Tree tab." : error;
+// The text to show for a failed view of the whole ensemble. The server sets `denied` if the viewer lacks permissions.
+export const errorText = ({ error, denied }) =>
+  denied ? "Shown to users with all permissions on /. Sign in on the Tree tab." : error;

@@ -1,18 +1,18 @@
 // Why sessions ended. A search reads files, so it runs on demand and not with every refresh.
 
-import { ask, refusal } from "./api.js";
+import { ask, errorText } from "./api.js";
 import { $, el, note, warn } from "./dom.js";
 import { count, moment } from "./format.js";
 
 export async function explainSessions() {
   const who = $("why-who").value.trim();
   try {
-    const { sessions, warnings, error } = await ask("session", { who });
+    const { sessions, warnings, error, denied } = await ask("session", { who });
     if (who !== $("why-who").value.trim()) return;
     warn("why-card", warnings);
     $("why-list").replaceChildren(
       ...(error
-        ? [note(refusal(error))]
+        ? [note(errorText({ error, denied }))]
         : sessions.length
           ? sessions.map((session) => sessionReport(session, sessions.length === 1))
           : [note(who ? "No such session is on record." : "No expired session is on record.")]),

@@ -1,13 +1,13 @@
 // What clients wait for: slow requests, and locks.
 
-import { ask, credential, refusal } from "./api.js";
+import { ask, credential, errorText } from "./api.js";
 import { $, el, note, pill, table, warn } from "./dom.js";
 import { bytes, micro, moment, span } from "./format.js";
 import { linkTo } from "./paths.js";
 
 export async function drawSlow() {
-  const { requests = [], summary, warnings, error } = await ask("slow");
-  $("slow-note").textContent = summary || refusal(error);
+  const { requests = [], summary, warnings, error, denied } = await ask("slow");
+  $("slow-note").textContent = summary || errorText({ error, denied });
   warn("slow", warnings);
   requests.sort((a, b) => b.unix_ms - a.unix_ms);
   table(
