@@ -15,7 +15,7 @@ use connection::sasl::{Mechanism, SaslSettings};
 use net::peer_auth::{
     KerberosLearner, KerberosServer, LearnerMechanism, MemberHosts, PeerAuth, ServerMechanism,
 };
-use security::kerberos::local_name::LocalNames;
+use security::kerberos::local_name::{LocalNames, RemovedParts};
 use security::kerberos::principal::Principal;
 use security::kerberos::{self, Acceptor, Initiator, Source};
 use security::sasl::Accounts;
@@ -224,8 +224,12 @@ fn gssapi(
     let default_realm = default_realm.unwrap_or_else(|| service.realm().to_owned());
     let host = config.removes_host;
     let realm = config.removes_realm;
-    let names = LocalNames::new(&config.name_rules, &default_realm, host, realm)
-        .map_err(|e| unusable("security.auth_to_local", e))?;
+    let names = LocalNames::new(
+        &config.name_rules,
+        &default_realm,
+        RemovedParts { host, realm },
+    )
+    .map_err(|e| unusable("security.auth_to_local", e))?;
 
     let text = format!(
         "Clients authenticate by Kerberos as {service}, with the keys of {}",

@@ -26,8 +26,16 @@ const RULE: &str = r"(?x)^(?:DEFAULT|RULE:
 pub struct LocalNames {
     rules: Vec<Rule>,
     default_realm: String,
-    keeps_host: bool,
-    keeps_realm: bool,
+    removed: RemovedParts,
+}
+
+/// Which parts of a principal are left out of the id. With both, `alice/host@R` becomes `alice`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RemovedParts {
+    /// The setting `kerberos.removeHostFromPrincipal`.
+    pub host: bool,
+    /// The setting `kerberos.removeRealmFromPrincipal`.
+    pub realm: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -59,6 +67,15 @@ enum Piece {
     /// In a format, a name component (0 is the realm). In a replacement, a capture group (0 is the
     /// whole match).
     Number(usize),
+}
+
+/// The two parts of a rule that may contain `$n`. Their syntax differs: see [`pieces`].
+#[derive(Clone, Copy)]
+enum Template {
+    /// The `format` of `RULE:[n:format]`.
+    Format,
+    /// The `to` of `s/from/to/`.
+    Replacement,
 }
 
 /// An error in `security.auth_to_local`.
@@ -98,14 +115,12 @@ impl LocalNames {
     pub fn new(
         rules: &str,
         default_realm: &str,
-        removes_host: bool,
-        removes_realm: bool,
+        removed: RemovedParts,
     ) -> Result<LocalNames, RuleError> {
         Ok(LocalNames {
             rules: parse(rules)?,
             default_realm: default_realm.to_owned(),
-            keeps_host: !removes_host,
-            keeps_realm: !removes_realm,
+            removed,
         })
     }
 
@@ -141,10 +156,10 @@ impl LocalNames {
         });
         let mut id = short_name.filter(|name| !name.contains(['/', '@']))?;
 
-        if let Some(host) = client.instance().filter(|_| self.keeps_host) {
+        if let Some(host) = client.instance().filter(|_| !self.removed.host) {
             id = format!("{id}/{host}");
         }
-        if self.keeps_realm {
+        if !self.removed.realm {
             id = format!("{id}@{}", client.realm());
         }
         Some(id)
@@ -160,7 +175,7 @@ impl Pattern {
 
         let substitution = part("from").map(|from| {
             let from = regex(from, from)?;
-            let to = pieces(&rule["to"], from.captures_len() - 1, true);
+            let to = pieces(&rule["to"], from.captures_len() - 1, Template::Replacement);
             let limit = if part("everywhere").is_some() { 0 } else { 1 };
             to.map(|to| Substitution { from, to, limit })
         });
@@ -168,7 +183,7 @@ impl Pattern {
 
         Ok(Pattern {
             components,
-            format: pieces(&rule["format"], components, false)?,
+            format: pieces(&rule["format"], components, Template::Format)?,
             fits: fits.transpose()?,
             substitution: substitution.transpose()?,
         })
@@ -223,7 +238,8 @@ fn parse(text: &str) -> Result<Vec<Rule>, RuleError> {
 /// after a `$` belong to the number. A replacement follows Java's `Matcher.appendReplacement`: `\`
 /// escapes the next character, and `$n` consumes further digits only while they form a valid group
 /// number.
-fn pieces(text: &str, most: usize, is_replacement: bool) -> Result<Vec<Piece>, RuleError> {
+fn pieces(text: &str, most: usize, kind: Template) -> Result<Vec<Piece>, RuleError> {
+    let is_replacement = matches!(kind, Template::Replacement);
     let no_number = || RuleError::NoNumber(text.to_owned());
     let digit = |c: char| Some(c.to_digit(10)? as usize);
 
@@ -261,8 +277,8 @@ mod tests {
 
     use super::*;
 
-    fn names(rules: &str, removes_host: bool, removes_realm: bool) -> LocalNames {
-        LocalNames::new(rules, "R", removes_host, removes_realm).unwrap()
+    fn names(rules: &str, removed: RemovedParts) -> LocalNames {
+        LocalNames::new(rules, "R", removed).unwrap()
     }
 
     fn id(names: &LocalNames, client: &str) -> String {
@@ -273,31 +289,36 @@ mod tests {
     #[test]
     fn host_and_realm_are_stripped_as_configured() {
         let all = ["alice@R", "alice/host@R", "alice@S", "alice/host@S"];
-        let made = |removes_host, removes_realm| {
-            let names = names("DEFAULT", removes_host, removes_realm);
-            all.map(|client| id(&names, client))
-        };
         // No rule matches clients of the other realm, so their id is always the full name.
-        assert_eq!(
-            made(false, false),
-            ["alice@R", "alice/host@R", "alice@S", "alice/host@S"]
-        );
-        assert_eq!(
-            made(true, false),
-            ["alice@R", "alice@R", "alice@S", "alice/host@S"]
-        );
-        assert_eq!(
-            made(false, true),
-            ["alice", "alice/host", "alice@S", "alice/host@S"]
-        );
-        assert_eq!(
-            made(true, true),
-            ["alice", "alice", "alice@S", "alice/host@S"]
-        );
+        for (host, realm, expected) in [
+            (
+                false,
+                false,
+                ["alice@R", "alice/host@R", "alice@S", "alice/host@S"],
+            ),
+            (
+                true,
+                false,
+                ["alice@R", "alice@R", "alice@S", "alice/host@S"],
+            ),
+            (
+                false,
+                true,
+                ["alice", "alice/host", "alice@S", "alice/host@S"],
+            ),
+            (true, true, ["alice", "alice", "alice@S", "alice/host@S"]),
+        ] {
+            let names = names("DEFAULT", RemovedParts { host, realm });
+            assert_eq!(all.map(|client| id(&names, client)), expected);
+        }
     }
 
     #[test]
     fn rules() {
+        let both = RemovedParts {
+            host: true,
+            realm: true,
+        };
         for (rules, client, expected) in [
             ("RULE:[1:$1@$0](.*@S)s/@.*//", "alice@S", "alice"),
             ("RULE:[1:$1@$0](.*@S)s/@.*//", "alice@T", "alice@T"),
@@ -323,7 +344,7 @@ mod tests {
             ("", "alice@R", "alice@R"),
         ] {
             assert_eq!(
-                id(&names(rules, true, true), client),
+                id(&names(rules, both), client),
                 expected,
                 "{rules} of {client}"
             );
@@ -332,7 +353,7 @@ mod tests {
 
     #[test]
     fn impersonation_is_rejected() {
-        let names = names("DEFAULT", false, false);
+        let names = names("DEFAULT", RemovedParts::default());
         let of = |client: &str, asserted: &str| {
             let client = Principal::parse(client, None).unwrap();
             names.of(&client, Some(asserted))
@@ -367,7 +388,7 @@ mod tests {
             ),
             ("RULE:[1:$1](a(?=b)", "invalid pattern \"a(?=b\""),
         ] {
-            let error = LocalNames::new(rules, "R", false, false)
+            let error = LocalNames::new(rules, "R", RemovedParts::default())
                 .unwrap_err()
                 .to_string();
             assert!(error.starts_with(expected), "{rules}: {error}");
@@ -377,7 +398,7 @@ mod tests {
     proptest! {
         #[test]
         fn any_text_is_parsed_or_refused(text in "(DEFAULT|RULE:|\\[|[12]|:|\\$|\\]|\\(|\\)|s/|/|g|a| |\\\\){0,20}") {
-            if let Ok(names) = LocalNames::new(&text, "R", false, false) {
+            if let Ok(names) = LocalNames::new(&text, "R", RemovedParts::default()) {
                 id(&names, "alice/a@S");
             }
         }

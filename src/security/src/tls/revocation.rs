@@ -133,6 +133,16 @@ struct FetchState {
     error: Option<CrlError>,
 }
 
+/// What a check does about a distribution point that has never sent a CRL, and whose last fetch
+/// failed less than [`FRESH`] ago.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RecentFailure {
+    /// Reports that failure again, without a fetch.
+    Reuse,
+    /// Fetches again, unless the failed fetch ended after this check began.
+    Retry,
+}
+
 impl CrlCache {
     /// An empty cache, as in a new process. It must reach each distribution point, but reuses the
     /// unchanged CRLs.
@@ -181,9 +191,9 @@ impl CrlCache {
 
         let mut failures = Vec::new();
         // A host that failed recently is retried only if no other host gives a verdict.
-        for retries in [false, true] {
+        for on_failure in [RecentFailure::Reuse, RecentFailure::Retry] {
             failures.clear();
-            for (place, list) in places.iter().zip(self.get_all(places, began, retries)) {
+            for (place, list) in places.iter().zip(self.get_all(places, began, on_failure)) {
                 match list.and_then(|list| self.ask(place, list, &is_listed)) {
                     Ok(true) => return Err(PeerError::Revoked),
                     Ok(false) => {}
@@ -241,7 +251,7 @@ impl CrlCache {
 
     /// Fetches from all distribution points in parallel, so that a hung host does not use up the
     /// time for the mirrors.
-    fn get_all(&self, places: &[&str], began: Instant, retries: bool) -> Vec<Loaded> {
+    fn get_all(&self, places: &[&str], began: Instant, on_failure: RecentFailure) -> Vec<Loaded> {
         let Some((first, others)) = places.split_first() else {
             return Vec::new();
         };
@@ -250,10 +260,11 @@ impl CrlCache {
             let mut threads = Vec::new();
             for place in others {
                 let thread = std::thread::Builder::new().name("crl-load".to_owned());
-                threads.push(thread.spawn_scoped(scope, move || self.get(place, began, retries)));
+                threads
+                    .push(thread.spawn_scoped(scope, move || self.get(place, began, on_failure)));
             }
 
-            let mut all = vec![self.get(first, began, retries)];
+            let mut all = vec![self.get(first, began, on_failure)];
             all.extend(threads.into_iter().map(|thread| {
                 let thread = thread.map_err(CrlError::from)?;
                 thread.join().unwrap_or(Err(CrlError::ThreadPanicked))
@@ -265,14 +276,14 @@ impl CrlCache {
     /// The CRL of one distribution point, from the cache or newly fetched. `began` is when the
     /// chain check started. Each fetch gets the full `TIMEOUT`, because other chains share the
     /// result: a fetch that was cut short would keep an old CRL in use.
-    fn get(&self, place: &str, began: Instant, retries: bool) -> Loaded {
+    fn get(&self, place: &str, began: Instant, on_failure: RecentFailure) -> Loaded {
         let until = began + CHAIN_TIMEOUT;
         let list = self.place(place, began);
         let cached = list.try_lock_until(until);
         let cached = cached.filter(|_| Instant::now() < until);
         let mut cached = cached.ok_or(CrlError::ChainTimedOut)?;
 
-        let counts_a_while = cached.list.is_some() || !retries;
+        let counts_a_while = cached.list.is_some() || on_failure == RecentFailure::Reuse;
         // Another thread may have fetched the CRL meanwhile.
         let is_answered = cached
             .asked
@@ -624,7 +635,7 @@ mod tests {
         let cached = lists.place("test:root", began);
         cached.lock().asked = asked;
         cached.lock().list = Some(crl("none"));
-        assert!(lists.get("test:root", began, true).is_err());
+        assert!(lists.get("test:root", began, RecentFailure::Retry).is_err());
         assert_eq!(cached.lock().asked, asked);
     }
 
@@ -682,7 +693,7 @@ mod tests {
         let cached = crl("none");
         lists.place(&place, began).lock().list = Some(cached.clone());
         assert!(Arc::ptr_eq(
-            &lists.get(&place, began, true).unwrap(),
+            &lists.get(&place, began, RecentFailure::Retry).unwrap(),
             &cached
         ));
     }
@@ -789,7 +800,7 @@ mod tests {
     fn reopened_cache_shares_an_unchanged_crl_but_must_fetch_it() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let place = format!("file:{}", file.path().display());
-        let get = |cache: &CrlCache| cache.get(&place, Instant::now(), true);
+        let get = |cache: &CrlCache| cache.get(&place, Instant::now(), RecentFailure::Retry);
         std::fs::copy(data("chains/none.crl"), &file).unwrap();
         let running = CrlCache::default();
         let first = get(&running).unwrap();
@@ -874,7 +885,11 @@ mod tests {
         let host = TcpListener::bind("127.0.0.1:0").unwrap();
         let place = format!("http://{}/", host.local_addr().unwrap());
         let began = Instant::now() - TIMEOUT;
-        assert!(CrlCache::default().get(&place, began, true).is_err());
+        assert!(
+            CrlCache::default()
+                .get(&place, began, RecentFailure::Retry)
+                .is_err()
+        );
         host.set_nonblocking(true).unwrap();
         assert!(host.accept().is_ok());
     }
