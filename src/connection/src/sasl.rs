@@ -149,7 +149,7 @@ impl SaslSettings {
             } => (client, authorization),
         };
 
-        let name = names.of(&client, authorization.as_deref())?;
+        let name = names.id_of(&client, authorization.as_deref())?;
         if !name.rule_matched {
             tracing::warn!("No rule of auth_to_local fits {client}, which keeps its whole name");
         }

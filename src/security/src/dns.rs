@@ -11,7 +11,7 @@ pub fn canonical_host(host: &str) -> Option<String> {
     reverse_lookup(addresses.min_by_key(|address| address.is_ipv6())?.ip())
 }
 
-/// Forward-confirmed reverse DNS lookup. Blocks.
+/// Returns the reverse DNS name of an address, if that name also resolves to the address. Blocks.
 pub(crate) fn reverse_lookup(address: IpAddr) -> Option<String> {
     platform::dns::name_of(address).filter(|name| resolves_to(name, address))
 }

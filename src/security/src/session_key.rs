@@ -12,7 +12,8 @@ use aws_lc_rs::pbkdf2;
 
 const SECRET_BYTES_MIN: usize = 32;
 const FILE_BYTES_MAX: u64 = 4096;
-/// All releases must agree on the salt and the rounds, or an upgrade would expire sessions.
+/// The salt for PBKDF2. All releases must agree on the salt and the rounds, or an upgrade would
+/// expire sessions.
 const SALT: &[u8] = b"ferrokeeper session key";
 const ROUNDS: NonZeroU32 = NonZeroU32::new(100_000).expect("the number is not zero");
 
@@ -21,6 +22,7 @@ const ROUNDS: NonZeroU32 = NonZeroU32::new(100_000).expect("the number is not ze
 #[derive(PartialEq, Eq)]
 pub struct SessionSecret(Vec<u8>);
 
+/// Why the file with the secret cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyFileError {
     #[error("cannot be read: {0}")]
@@ -33,6 +35,7 @@ pub enum KeyFileError {
 }
 
 impl SessionSecret {
+    /// Reads the secret from a key file, and checks the secret's length.
     pub fn read(path: &Path) -> Result<SessionSecret, KeyFileError> {
         let metadata = path.metadata()?;
         if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {

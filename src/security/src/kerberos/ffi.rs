@@ -19,7 +19,7 @@ use std::sync::LazyLock;
 
 use super::{Action, Error};
 
-/// Selects `krb5.conf`. GSSAPI has no parameter for that.
+/// The environment variable that selects `krb5.conf`. GSSAPI has no parameter for that.
 pub(super) const CONFIG_VARIABLE: &str = "KRB5_CONFIG";
 
 const COMPLETE: u32 = 0;
@@ -108,6 +108,7 @@ api! {
     fn error_message(code: std::ffi::c_long) -> *const c_char;
 }
 
+/// Returns the library's functions. The first call loads the library, and a failure is final.
 fn api() -> Result<&'static Api, Error> {
     static API: LazyLock<Result<Api, Error>> = LazyLock::new(|| {
         // Only the source names the file or the symbol.
@@ -128,7 +129,7 @@ pub(super) fn set_config_variable(path: &Path) {
 pub(crate) struct Context {
     handle: Handle,
     credentials: Credentials,
-    /// Null in an acceptor's context.
+    /// The service to which an initiator authenticates. Null in an acceptor's context.
     target: Name,
 }
 
@@ -136,7 +137,8 @@ pub(crate) struct Context {
 unsafe impl Send for Context {}
 
 impl Context {
-    /// Returns the established context, the initiator's name and the reply.
+    /// Verifies an initiator's first token. Returns the established context, the initiator's name
+    /// and the reply.
     pub(super) fn accept(
         credentials: Credentials,
         token: &[u8],
@@ -173,20 +175,21 @@ impl Context {
         Ok((context, name, reply))
     }
 
-    /// Returns the first token, which asks for mutual authentication.
+    /// Begins an exchange with the service `target`. Returns the context and the first token, which
+    /// asks for mutual authentication.
     pub(super) fn initiate(
         credentials: Credentials,
         target: Name,
     ) -> Result<(Context, Vec<u8>), Error> {
         let mut context = Context::new(credentials, target);
-        let token = context.init(Action::GetServiceTicket, CONTINUE_NEEDED, &[])?;
+        let token = context.initiator_step(Action::GetServiceTicket, CONTINUE_NEEDED, &[])?;
         Ok((context, token))
     }
 
     /// Establishes an initiator's context, if the acceptor's reply proves that the acceptor has the
     /// service's key.
     pub(crate) fn verify_reply(&mut self, reply: &[u8]) -> Result<(), Error> {
-        self.init(Action::AuthenticateServer, COMPLETE, reply)?;
+        self.initiator_step(Action::AuthenticateServer, COMPLETE, reply)?;
         Ok(())
     }
 
@@ -221,7 +224,14 @@ impl Context {
         }
     }
 
-    fn init(&mut self, action: Action, expected: u32, token: &[u8]) -> Result<Vec<u8>, Error> {
+    /// Takes one step of an initiator's exchange, with the acceptor's `token`, which is empty in
+    /// the first step. Fails unless the library returns the status `expected`.
+    fn initiator_step(
+        &mut self,
+        action: Action,
+        expected: u32,
+        token: &[u8],
+    ) -> Result<Vec<u8>, Error> {
         let api = self.credentials.api;
         api.call(action, expected, |minor, output| {
             // SAFETY: the context is null or live, the other handles and the input are live, and
@@ -261,12 +271,14 @@ impl Drop for Context {
     }
 }
 
+/// Which side of an exchange credentials are for. The values are those of `gss_cred_usage_t`.
 #[derive(Clone, Copy)]
 pub(super) enum Usage {
     Initiate = 1,
     Accept = 2,
 }
 
+/// The library's handle for a principal's keys or tickets.
 pub(super) struct Credentials {
     api: &'static Api,
     handle: Handle,
@@ -328,6 +340,7 @@ impl Drop for Credentials {
     }
 }
 
+/// The library's handle for a principal name.
 pub(super) struct Name {
     api: &'static Api,
     handle: Handle,
@@ -432,7 +445,7 @@ impl Drop for Profile {
     }
 }
 
-/// Returns `None` for a null pointer or an empty string.
+/// Copies a C string. Returns `None` for a null pointer or an empty string.
 ///
 /// # Safety
 ///
@@ -482,6 +495,8 @@ impl Api {
         printable.take(MESSAGE_CHARS_MAX).collect()
     }
 
+    /// Runs a function with an output buffer. Returns the function's major status and a copy of the
+    /// output, and releases the buffer.
     fn with_output(&self, function: impl FnOnce(&mut Output) -> u32) -> (u32, Vec<u8>) {
         let mut output = Output {
             length: 0,

@@ -17,7 +17,7 @@ use super::principal::Principal;
 /// The syntax of one rule, as in Java.
 const RULE: &str = r"(?x)^(?:DEFAULT|RULE:
     \[(?<components>\d+):(?<format>[^\]]*)\]
-    (?:\((?<fits>[^)]*)\))?
+    (?:\((?<filter>[^)]*)\))?
     (?:s/(?<from>[^/]*)/(?<to>[^/]*)/(?<everywhere>g)?)?
 )";
 
@@ -38,21 +38,25 @@ pub struct RemovedParts {
     pub realm: bool,
 }
 
+/// One rule of `security.auth_to_local`.
 #[derive(Clone, Debug)]
 enum Rule {
     Default,
     Pattern(Box<Pattern>),
 }
 
+/// A rule of the form `RULE:[components:format](filter)s/from/to/g`, which applies only to
+/// principals with that number of components.
 #[derive(Clone, Debug)]
 struct Pattern {
     components: usize,
     format: Vec<Piece>,
-    /// Must match the whole formatted name.
-    fits: Option<Regex>,
+    /// A pattern that the whole formatted name must match for the rule to apply.
+    filter: Option<Regex>,
     substitution: Option<Substitution>,
 }
 
+/// The `s/from/to/g` of a rule.
 #[derive(Clone, Debug)]
 struct Substitution {
     from: Regex,
@@ -61,6 +65,7 @@ struct Substitution {
     limit: usize,
 }
 
+/// A character or a `$n` in a [`Template`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Piece {
     Literal(char),
@@ -69,7 +74,7 @@ enum Piece {
     Number(usize),
 }
 
-/// The two parts of a rule that may contain `$n`. Their syntax differs: see [`pieces`].
+/// The two parts of a rule that may contain `$n`. Their syntax differs: see [`parse_template`].
 #[derive(Clone, Copy)]
 enum Template {
     /// The `format` of `RULE:[n:format]`.
@@ -81,18 +86,18 @@ enum Template {
 /// An error in `security.auth_to_local`.
 #[derive(Debug, thiserror::Error)]
 pub enum RuleError {
-    /// With the text from the invalid rule onwards.
+    /// A rule cannot be parsed. Has the text from that rule onwards.
     #[error("Invalid rule: {0:?}; rules are DEFAULT and RULE:[n:format](pattern)s/from/to/g")]
     Syntax(String),
     #[error("invalid pattern {0:?}: {1}")]
     Pattern(String, regex_lite::Error),
     #[error("a $ in {0:?} is not followed by a number")]
     NoNumber(String),
-    #[error("${number} in {text:?}: out of range, the maximum is ${most}")]
+    #[error("${number} in {text:?}: out of range, the maximum is ${max}")]
     OutOfRange {
         number: usize,
         text: String,
-        most: usize,
+        max: usize,
     },
 }
 
@@ -104,6 +109,7 @@ pub struct ImpersonationError {
     pub asserted: String,
 }
 
+/// The id that a principal has in ACLs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalName {
     pub id: String,
@@ -112,6 +118,8 @@ pub struct LocalName {
 }
 
 impl LocalNames {
+    /// Parses the `rules` of `security.auth_to_local`. The rule `DEFAULT` matches the principals of
+    /// `default_realm`.
     pub fn new(
         rules: &str,
         default_realm: &str,
@@ -126,7 +134,7 @@ impl LocalNames {
 
     /// Returns the client's id. `asserted` is the requested authorization id, which must be the
     /// client's own name. If no rule matches, the id is the full principal name.
-    pub fn of(
+    pub fn id_of(
         &self,
         client: &Principal,
         asserted: Option<&str>,
@@ -175,26 +183,30 @@ impl Pattern {
 
         let substitution = part("from").map(|from| {
             let from = regex(from, from)?;
-            let to = pieces(&rule["to"], from.captures_len() - 1, Template::Replacement);
+            let to = parse_template(&rule["to"], from.captures_len() - 1, Template::Replacement);
             let limit = if part("everywhere").is_some() { 0 } else { 1 };
             to.map(|to| Substitution { from, to, limit })
         });
-        let fits = part("fits").map(|fits| regex(fits, &format!("^(?:{fits})$")));
+        let filter = part("filter").map(|filter| regex(filter, &format!("^(?:{filter})$")));
 
         Ok(Pattern {
             components,
-            format: pieces(&rule["format"], components, Template::Format)?,
-            fits: fits.transpose()?,
+            format: parse_template(&rule["format"], components, Template::Format)?,
+            filter: filter.transpose()?,
             substitution: substitution.transpose()?,
         })
     }
 
+    /// Returns the name that this rule gives to the client, or `None` if the rule does not match.
     fn apply(&self, client: &Principal) -> Option<String> {
-        let base = filled(&self.format, |number| match number {
+        let base = fill_template(&self.format, |number| match number {
             0 => Some(client.realm()),
             number => client.components().get(number - 1).map(String::as_str),
         });
-        let fits = self.fits.as_ref().is_none_or(|fits| fits.is_match(&base));
+        let fits = self
+            .filter
+            .as_ref()
+            .is_none_or(|filter| filter.is_match(&base));
         if client.components().len() != self.components || !fits {
             return None;
         }
@@ -202,12 +214,14 @@ impl Pattern {
         let Some(Substitution { from, to, limit }) = &self.substitution else {
             return Some(base);
         };
-        let to = |groups: &Captures<'_>| filled(to, |number| Some(groups.get(number)?.as_str()));
+        let to =
+            |groups: &Captures<'_>| fill_template(to, |number| Some(groups.get(number)?.as_str()));
         Some(from.replacen(&base, *limit, to).into_owned())
     }
 }
 
-fn filled<'a>(pieces: &[Piece], value_of: impl Fn(usize) -> Option<&'a str>) -> String {
+/// Builds the text of a template, with `value_of(n)` in place of each `$n`.
+fn fill_template<'a>(pieces: &[Piece], value_of: impl Fn(usize) -> Option<&'a str>) -> String {
     let piece = |piece: &Piece| match piece {
         Piece::Literal(c) => c.to_string(),
         Piece::Number(number) => value_of(*number).unwrap_or_default().to_owned(),
@@ -238,7 +252,7 @@ fn parse(text: &str) -> Result<Vec<Rule>, RuleError> {
 /// after a `$` belong to the number. A replacement follows Java's `Matcher.appendReplacement`: `\`
 /// escapes the next character, and `$n` consumes further digits only while they form a valid group
 /// number.
-fn pieces(text: &str, most: usize, kind: Template) -> Result<Vec<Piece>, RuleError> {
+fn parse_template(text: &str, max: usize, kind: Template) -> Result<Vec<Piece>, RuleError> {
     let is_replacement = matches!(kind, Template::Replacement);
     let no_number = || RuleError::NoNumber(text.to_owned());
     let digit = |c: char| Some(c.to_digit(10)? as usize);
@@ -251,15 +265,15 @@ fn pieces(text: &str, most: usize, kind: Template) -> Result<Vec<Piece>, RuleErr
             '$' => {
                 let mut number = rest.next().and_then(digit).ok_or_else(no_number)?;
                 while let Some(digit) = rest.peek().copied().and_then(digit)
-                    && (!is_replacement || number * 10 + digit <= most)
+                    && (!is_replacement || number * 10 + digit <= max)
                 {
                     number = number.saturating_mul(10).saturating_add(digit);
                     rest.next();
                 }
 
-                if number > most {
+                if number > max {
                     let text = text.to_owned();
-                    return Err(RuleError::OutOfRange { number, text, most });
+                    return Err(RuleError::OutOfRange { number, text, max });
                 }
                 Piece::Number(number)
             }
@@ -283,7 +297,7 @@ mod tests {
 
     fn id(names: &LocalNames, client: &str) -> String {
         let client = Principal::parse(client, None).unwrap();
-        names.of(&client, None).unwrap().id
+        names.id_of(&client, None).unwrap().id
     }
 
     #[test]
@@ -356,7 +370,7 @@ mod tests {
         let names = names("DEFAULT", RemovedParts::default());
         let of = |client: &str, asserted: &str| {
             let client = Principal::parse(client, None).unwrap();
-            names.of(&client, Some(asserted))
+            names.id_of(&client, Some(asserted))
         };
         for client in ["alice@R", "alice@S"] {
             assert_eq!(of(client, client).unwrap().id, client);

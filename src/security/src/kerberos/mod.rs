@@ -129,13 +129,15 @@ pub fn default_realm() -> Result<Option<String>, Error> {
 pub struct Acceptor {
     keytab: CString,
     principal: String,
-    /// A file in memory, if the system has such files. The library's default is in `/var/tmp`,
-    /// which a container may lack or mount read-only.
+    /// Where the library records the tokens that were accepted, to reject a replay. A file in
+    /// memory, if the system has such files. The library's default is in `/var/tmp`, which a
+    /// container may lack or mount read-only.
     replay_cache: Option<MemoryFile>,
 }
 
 impl Acceptor {
-    /// Fails unless the keytab has a key of `principal`.
+    /// Creates an acceptor for the service `principal`. Fails unless the keytab has a key of
+    /// `principal`.
     pub fn new(keytab: &Path, principal: &str) -> Result<Acceptor, Error> {
         let replay_cache = MemoryFile::create(c"kerberos-replay-cache")
             .map_err(|e| Error::NoReplayCache(e.into()))?;
@@ -160,6 +162,7 @@ impl Acceptor {
         Ok((context, client.map_err(Error::UnsupportedName)?, reply))
     }
 
+    /// Acquires the service's credentials from the keytab.
     fn credentials(&self) -> Result<Credentials, Error> {
         let name = Name::new(&self.principal)?;
         let replay_cache = self.replay_cache.as_ref();
@@ -175,7 +178,8 @@ impl Acceptor {
 /// Where an [`Initiator`] gets its ticket-granting ticket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// Logs in whenever an exchange finds no valid ticket in memory.
+    /// A keytab with the key of `principal`. The initiator logs in whenever an exchange finds no
+    /// valid ticket in memory.
     Keytab { path: PathBuf, principal: String },
     /// A cache that `kinit` fills. Without a path, the user's default cache. With a principal, the
     /// cache must be that principal's.
@@ -192,8 +196,8 @@ pub struct Initiator {
 }
 
 impl Initiator {
-    /// Fails if a keytab has no key of the principal. Does not contact the KDC, so that a server
-    /// starts while the KDC is down.
+    /// Creates an initiator. Fails if a keytab has no key of the principal. Does not contact the
+    /// KDC, so that a server starts while the KDC is down.
     pub fn new(source: Source) -> Result<Initiator, Error> {
         // Reports a missing library or a malformed `krb5.conf` now, not at the first exchange.
         Profile::read()?;
@@ -203,6 +207,7 @@ impl Initiator {
         Ok(Initiator { source })
     }
 
+    /// Gets a ticket for the principal `service/host`, and begins an exchange with that ticket.
     /// Returns a context that awaits the acceptor's reply, and the first token.
     pub(crate) fn initiate(&self, service: &str, host: &str) -> Result<(Context, Vec<u8>), Error> {
         // The library would canonicalize a host-based name by reverse DNS, which the JDK does not.

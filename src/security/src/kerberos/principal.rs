@@ -2,12 +2,15 @@
 
 use std::fmt;
 
+/// The name of a Kerberos user or service, such as `alice@EXAMPLE.ORG` or
+/// `zookeeper/host1@EXAMPLE.ORG`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Principal {
     components: Vec<String>,
     realm: String,
 }
 
+/// Why a text is not a principal name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PrincipalError {
     #[error("{0:?} is not of the form name/host@REALM")]
@@ -47,10 +50,12 @@ impl Principal {
             && is_plain(&self.realm)
     }
 
+    /// The first component: the name of the user or the service.
     pub(crate) fn primary(&self) -> &str {
         self.components.first().map_or("", String::as_str)
     }
 
+    /// The second component, if there is one. For a service, that is the host.
     pub fn instance(&self) -> Option<&str> {
         self.components.get(1).map(String::as_str)
     }

@@ -28,6 +28,7 @@ const CHOICE: [u8; 4] = [NO_LAYER, 0, 0, 0];
 /// Maximum size of the token with the client's layer choice and authorization id.
 const CHOICE_BYTES_MAX: usize = 4096;
 
+/// The server side of one exchange, after the client's ticket has been accepted.
 #[derive(Debug)]
 pub struct Server {
     client: Principal,
@@ -35,6 +36,7 @@ pub struct Server {
     stage: Stage,
 }
 
+/// Which token the server has sent last.
 #[derive(Debug)]
 enum Stage {
     /// The AP-REP has been sent.
@@ -43,16 +45,20 @@ enum Stage {
     Offered,
 }
 
+/// The result of one step of the server.
 #[derive(Debug)]
 pub enum Step {
+    /// Send this token, and pass the client's response to [`Server::step`].
     Continue(Box<Server>, Vec<u8>),
-    /// `authorization` is the requested authorization id, if the client sent one.
+    /// The client is authenticated. `authorization` is the requested authorization id, if the
+    /// client sent one.
     Proved {
         client: Principal,
         authorization: Option<String>,
     },
 }
 
+/// Why an exchange failed, on either side.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error(transparent)]
@@ -75,6 +81,7 @@ pub enum Refusal {
 }
 
 impl Server {
+    /// Begins an exchange by verifying the client's first token, which has the ticket.
     pub fn begin(acceptor: &Acceptor, token: &[u8]) -> Result<Step, Refusal> {
         if token.is_empty() {
             return Err(Refusal::NoToken);
@@ -97,6 +104,7 @@ impl Server {
         }
     }
 
+    /// Processes the client's next token.
     pub fn step(mut self, token: &[u8]) -> Result<Step, Refusal> {
         match self.stage {
             Stage::Replied if token.is_empty() => self.offer(),
@@ -120,6 +128,7 @@ impl Server {
         }
     }
 
+    /// Tells the client that the server offers no security layer.
     fn offer(mut self) -> Result<Step, Refusal> {
         let offer = self.context.wrap(&OFFER)?;
         self.stage = Stage::Offered;
@@ -134,6 +143,7 @@ pub struct Client {
     is_server_verified: bool,
 }
 
+/// The result of one step of the client.
 #[derive(Debug)]
 pub enum ClientStep {
     /// Send this token, although it is empty, and pass the response to the next step.
@@ -143,7 +153,7 @@ pub enum ClientStep {
 }
 
 impl Client {
-    /// Returns the first token for the principal `service/host`.
+    /// Begins an exchange with the principal `service/host`, and returns the first token.
     pub fn begin(
         initiator: &Initiator,
         service: &str,
@@ -157,6 +167,8 @@ impl Client {
         Ok((client, token))
     }
 
+    /// Processes the server's next token: first the proof of the server's identity, and then the
+    /// offer of security layers.
     pub fn step(mut self, token: &[u8]) -> Result<ClientStep, Refusal> {
         if !self.is_server_verified {
             self.context.verify_reply(token)?;

@@ -31,15 +31,16 @@ use super::{Accounts, Login, Password};
 use crate::kerberos::Source;
 
 const DIGEST: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
-/// Kafka's guides use its modules instead of ZooKeeper's. All are equivalent: the mechanism is
-/// still DIGEST-MD5.
-const FOR_PASSWORDS: [&str; 3] = [
+/// The login modules that define passwords. Kafka's guides use Kafka's modules instead of
+/// ZooKeeper's. All are equivalent: the mechanism is still DIGEST-MD5.
+const PASSWORD_MODULES: [&str; 3] = [
     DIGEST,
     "org.apache.kafka.common.security.plain.PlainLoginModule",
     "org.apache.kafka.common.security.scram.ScramLoginModule",
 ];
 const KERBEROS: &str = "com.sun.security.auth.module.Krb5LoginModule";
-const ACCOUNT: &str = "user_";
+/// The prefix of an option that defines an account, as in `user_bob="secret"`.
+const ACCOUNT_PREFIX: &str = "user_";
 
 /// The sections of a file, by name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,6 +48,7 @@ pub struct Jaas {
     sections: BTreeMap<String, Section>,
 }
 
+/// The login modules of one section, such as `Server` or `QuorumLearner`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Section {
     modules: Vec<Module>,
@@ -61,6 +63,7 @@ impl fmt::Debug for Section {
     }
 }
 
+/// A login module: the name of a Java class, and the options for that class.
 #[derive(Clone, PartialEq, Eq)]
 struct Module {
     name: String,
@@ -69,17 +72,19 @@ struct Module {
 
 impl Module {
     fn is_for_passwords(&self) -> bool {
-        FOR_PASSWORDS.contains(&self.name.as_str())
+        PASSWORD_MODULES.contains(&self.name.as_str())
     }
 
     fn is_known(&self) -> bool {
         self.name == KERBEROS || self.is_for_passwords()
     }
 
+    /// Whether the module seems to be for Kerberos, as IBM's `Krb5LoginModule` is.
     fn resembles_kerberos(&self) -> bool {
         self.name.contains("Krb5") || self.options.contains_key("principal")
     }
 
+    /// The value of an option. An empty value counts as missing.
     fn option(&self, name: &str) -> Option<String> {
         self.options
             .get(name)
@@ -87,7 +92,7 @@ impl Module {
             .cloned()
     }
 
-    fn is_on(&self, name: &str) -> bool {
+    fn is_true(&self, name: &str) -> bool {
         self.option(name)
             .is_some_and(|word| word.eq_ignore_ascii_case("true"))
     }
@@ -98,7 +103,7 @@ impl Module {
     }
 
     fn keytab(&self) -> Option<PathBuf> {
-        self.file("keyTab").filter(|_| self.is_on("useKeyTab"))
+        self.file("keyTab").filter(|_| self.is_true("useKeyTab"))
     }
 
     /// The option `principal`, unless it is `*`. In the JDK, `*` means any principal in the keytab,
@@ -108,6 +113,7 @@ impl Module {
     }
 }
 
+/// Why a JAAS file cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JaasError {
     #[error("line {line}: not of the form Name {{ module.Class required option=\"value\"; }};")]
@@ -144,7 +150,7 @@ pub enum SectionError {
 }
 
 impl Jaas {
-    /// Bytes that are not UTF-8 are replaced, as in the JDK.
+    /// Parses the contents of a file. Bytes that are not UTF-8 are replaced, as in the JDK.
     pub fn from_bytes(bytes: &[u8]) -> Result<Jaas, JaasError> {
         Jaas::parse(&String::from_utf8_lossy(bytes))
     }
@@ -171,7 +177,7 @@ impl Jaas {
         Ok(Jaas { sections })
     }
 
-    /// An empty section is treated as missing, as in the JDK.
+    /// The section with this name. An empty section is treated as missing, as in the JDK.
     pub fn section(&self, name: &str) -> Option<&Section> {
         let section = self.sections.get(name);
         section.filter(|section| !section.modules.is_empty())
@@ -226,7 +232,7 @@ impl Section {
 
         let source = match (kerberos.keytab(), kerberos.principal()) {
             (Some(path), Some(principal)) => Source::Keytab { path, principal },
-            (_, principal) if kerberos.is_on("useTicketCache") => Source::TicketCache {
+            (_, principal) if kerberos.is_true("useTicketCache") => Source::TicketCache {
                 path: kerberos.file("ticketCache"),
                 principal,
             },
@@ -239,6 +245,8 @@ impl Section {
         self.modules.iter().any(|module| module.name == KERBEROS)
     }
 
+    /// The keytab of the Kerberos login module. `None` if the section uses no keytab, or is
+    /// unusable.
     pub fn keytab(&self) -> Option<PathBuf> {
         self.kerberos().ok()??.keytab()
     }
@@ -262,7 +270,7 @@ impl Section {
     /// The users and their passwords, from the options `user_<name>`.
     fn accounts(&self) -> Accounts {
         let accounts = self.options().filter_map(|(name, password)| {
-            let user = name.strip_prefix(ACCOUNT)?;
+            let user = name.strip_prefix(ACCOUNT_PREFIX)?;
             Some((user.to_owned(), Password::new(password.clone())))
         });
         accounts.collect()
@@ -291,7 +299,7 @@ impl Section {
 }
 
 fn section(text: &str) -> IResult<&str, (String, Vec<Module>)> {
-    let body = delimited(sign('{'), many0(module), cut((sign('}'), sign(';'))));
+    let body = delimited(symbol('{'), many0(module), cut((symbol('}'), symbol(';'))));
     (text_value, body).parse(text)
 }
 
@@ -299,8 +307,8 @@ fn module(text: &str) -> IResult<&str, Module> {
     let flags = ["required", "requisite", "sufficient", "optional"];
     let is_flag = |word: &str| flags.iter().any(|flag| word.eq_ignore_ascii_case(flag));
     let name = terminated(text_value, cut(verify(text_value, is_flag)));
-    let option = separated_pair(text_value, sign('='), cut(text_value));
-    let options = terminated(many0(option).map(BTreeMap::from_iter), cut(sign(';')));
+    let option = separated_pair(text_value, symbol('='), cut(text_value));
+    let options = terminated(many0(option).map(BTreeMap::from_iter), cut(symbol(';')));
     map((name, options), |(name, options)| Module { name, options }).parse(text)
 }
 
@@ -317,12 +325,16 @@ fn word(text: &str) -> IResult<&str, &str> {
 /// A quoted string with the escapes of Java's `StreamTokenizer`. The string must end on the same
 /// line.
 fn string(text: &str) -> IResult<&str, String> {
-    let escape = preceded(char('\\'), alt((octal, named, none_of("\r\n"))));
+    let escape = preceded(
+        char('\\'),
+        alt((octal_escape, letter_escape, none_of("\r\n"))),
+    );
     let inside = many0(alt((none_of("\"\\\r\n"), escape)));
     delimited(char('"'), inside.map(String::from_iter), char('"')).parse(text)
 }
 
-fn named(text: &str) -> IResult<&str, char> {
+/// The letter of an escape such as `\n`.
+fn letter_escape(text: &str) -> IResult<&str, char> {
     alt((
         value('\u{7}', char('a')),
         value('\u{8}', char('b')),
@@ -335,9 +347,9 @@ fn named(text: &str) -> IResult<&str, char> {
     .parse(text)
 }
 
-/// Up to three digits if the first one is at most 3, otherwise two, so that the value fits into a
-/// byte.
-fn octal(text: &str) -> IResult<&str, char> {
+/// The digits of an octal escape such as `\101`: up to three if the first one is at most 3,
+/// otherwise two, so that the value fits into a byte.
+fn octal_escape(text: &str) -> IResult<&str, char> {
     let byte = |digits_max| {
         let digits = take_while_m_n(1, digits_max, |c: char| c.is_digit(8));
         map_res(digits, |digits| u8::from_str_radix(digits, 8))
@@ -345,12 +357,14 @@ fn octal(text: &str) -> IResult<&str, char> {
     map(alt((byte(3), byte(2))), char::from).parse(text)
 }
 
-fn sign<'a>(
+/// The character `wanted`, after spaces and comments.
+fn symbol<'a>(
     wanted: char,
 ) -> impl Parser<&'a str, Output = char, Error = nom::error::Error<&'a str>> {
     preceded(filler, char(wanted))
 }
 
+/// Any spaces and comments.
 fn filler(text: &str) -> IResult<&str, usize> {
     let line = (tag("//"), not_line_ending);
     let block = (tag("/*"), take_until("*/"), tag("*/"));

@@ -5,11 +5,11 @@
 /// Stands for the host name of the server that is dialled.
 const ANY_HOST: &str = "_HOST";
 
-/// `service/host` or `service/_HOST`.
+/// The Kerberos name of a server, without the realm: `service/host` or `service/_HOST`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceName {
     service: String,
-    /// `None`: the host that is dialled.
+    /// The principal's host. `None` stands for the host that is dialled.
     host: Option<String>,
 }
 

@@ -30,8 +30,9 @@ pub(crate) struct X509 {
 #[derive(Debug)]
 pub(crate) struct Crl {
     raw: Owned<sys::X509_CRL>,
-    /// In Unix seconds.
+    /// When the CRL was issued, in Unix seconds.
     pub this_update: i64,
+    /// When the next CRL is due, in Unix seconds.
     pub next_update: i64,
 }
 
@@ -127,6 +128,7 @@ impl X509 {
         }
     }
 
+    /// Whether the public key cannot be read, or is an RSA or DSA key that is too short.
     fn has_weak_key(&self) -> bool {
         // SAFETY: the certificate is alive and owns the key, which is used only if it is not null.
         unsafe {
@@ -202,7 +204,7 @@ pub(crate) fn verify(
     anchor: &X509,
     now: i64,
 ) -> Result<Vec<X509>, VerifyError> {
-    let chain = run(leaf, others, anchor, Check::Chain { now })?;
+    let chain = verify_cert(leaf, others, anchor, Check::Chain { now })?;
     if chain.iter().any(X509::has_weak_key) {
         return Err(VerifyError::WeakKey);
     }
@@ -215,20 +217,23 @@ pub(crate) fn is_revoked(chain: &[X509], crl: &Crl) -> Result<bool, VerifyError>
     let [leaf, others @ .., anchor] = chain else {
         return Err(VerifyError::UnknownIssuer);
     };
-    match run(leaf, others, anchor, Check::Revocation(crl)) {
+    match verify_cert(leaf, others, anchor, Check::Revocation(crl)) {
         Ok(_) => Ok(false),
         Err(VerifyError::Revoked) => Ok(true),
         Err(other) => Err(other),
     }
 }
 
+/// What a call of `X509_verify_cert` checks.
 #[derive(Clone, Copy)]
 enum Check<'a> {
     Chain { now: i64 },
     Revocation(&'a Crl),
 }
 
-fn run(
+/// Calls `X509_verify_cert` with `anchor` as the only trusted certificate, and returns the chain
+/// from `leaf` to `anchor`.
+fn verify_cert(
     leaf: &X509,
     others: &[X509],
     anchor: &X509,
@@ -281,7 +286,9 @@ fn run(
         let is_valid = sys::X509_verify_cert(context) == 1;
         sys::ERR_clear_error();
         if !is_valid {
-            return Err(VerifyError::of_code(sys::X509_STORE_CTX_get_error(context)));
+            return Err(VerifyError::from_code(sys::X509_STORE_CTX_get_error(
+                context,
+            )));
         }
 
         let chain = sys::X509_STORE_CTX_get0_chain(context).cast();
@@ -310,6 +317,7 @@ unsafe extern "C" fn on_chain_error(ok: c_int, context: *mut sys::X509_STORE_CTX
     c_int::from(ok == 1 || (links_to_anchor == 0 && is_ignored_in_anchor))
 }
 
+/// Overrides the errors that do not matter when a CRL is checked against a verified chain.
 unsafe extern "C" fn on_revocation_error(ok: c_int, context: *mut sys::X509_STORE_CTX) -> c_int {
     // SAFETY: AWS-LC passes the context of the running verification.
     match unsafe { current_error(context) } {
@@ -340,7 +348,7 @@ unsafe fn current_error(context: *mut sys::X509_STORE_CTX) -> (c_int, c_int) {
 }
 
 impl VerifyError {
-    fn of_code(code: c_int) -> VerifyError {
+    fn from_code(code: c_int) -> VerifyError {
         match code {
             // A wrong signature usually comes from another CA with the same name.
             sys::X509_V_ERR_CERT_SIGNATURE_FAILURE
@@ -363,7 +371,7 @@ impl VerifyError {
     }
 }
 
-/// The variant decides which alert the peer gets.
+/// Converts the error for rustls. The variant decides which alert the peer gets.
 impl From<VerifyError> for CertificateError {
     fn from(error: VerifyError) -> CertificateError {
         match error {

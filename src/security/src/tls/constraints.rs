@@ -40,7 +40,8 @@ pub(crate) fn allow_common_name(chain: &[X509]) -> bool {
     })
 }
 
-/// The tag and the contents of the equivalent alternative name.
+/// Converts a common name that is an IP address, or a host name without a dot, to the tag and the
+/// contents of the equivalent alternative name. Returns `None` for any other common name.
 fn as_host(common_name: String) -> Option<(u8, Vec<u8>)> {
     let is_label = common_name
         .bytes()
@@ -52,6 +53,8 @@ fn as_host(common_name: String) -> Option<(u8, Vec<u8>)> {
     }
 }
 
+/// Whether a subtree of a name constraint contains a host from [`as_host`]. A subtree of addresses
+/// is a network address followed by a mask.
 fn contains(subtree: &GeneralName<'_>, host: &[u8]) -> bool {
     if subtree.tag == DNS {
         return subtree.contents.is_empty() || subtree.contents.eq_ignore_ascii_case(host);

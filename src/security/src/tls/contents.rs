@@ -9,7 +9,9 @@ pub struct Contents {
     pub trusted: Vec<CertificateDer<'static>>,
 }
 
+/// A private key with the certificates that belong to the key.
 pub struct KeyEntry {
+    /// The key's alias in the store, for error messages.
     pub name: String,
     pub key: PrivateKeyDer<'static>,
     /// The key's certificate chain, leaf first.

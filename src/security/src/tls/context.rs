@@ -20,35 +20,42 @@ use super::aws_lc::X509;
 use super::key_exchange::{CLIENT_GROUPS, FirstGroup, Group};
 use super::revocation::CrlCache;
 use super::session::Session;
-use super::session_cache::Resumable;
+use super::session_cache::SessionCache;
 use super::store::{self, KeyEntry, KeyError, StoreError, StoreProblem, UnusableKey};
 use super::trust::{ClientVerifier, Purpose, Trust};
 use super::x509::Certificate;
 use super::{PeerError, ServerConfigs, ciphers, names};
 use crate::dns::reverse_lookup;
 
+/// The TLS state for one group of settings, such as `ssl.*` or `ssl.quorum.*`: the loaded stores,
+/// which a reload replaces, and the cache of certificate revocation lists (CRLs).
 pub struct TlsContext {
     settings: Tls,
     current: RwLock<Arc<Current>>,
     /// Stamps of the files at the last load, even if that load failed.
     stamps: Mutex<Vec<Stamp>>,
-    lists: Arc<CrlCache>,
+    crl_cache: Arc<CrlCache>,
 }
 
+/// The result of loading the stores once: the rustls configurations, and the keys and trusted
+/// certificates in them. A reload creates a new `Current`, and leaves the old one unchanged.
 pub struct Current {
-    /// For inbound connections.
+    /// The configurations for inbound connections.
     pub server: Arc<ServerConfigs>,
-    /// For outbound connections. `None` without a trust store.
+    /// The configuration for outbound connections. `None` without a trust store.
     pub client: Option<Arc<ClientConfig>>,
     /// Verifies client certificates.
-    trust: Option<Arc<Trust>>,
+    trust_in_clients: Option<Arc<Trust>>,
+    /// Verifies the certificates of the servers that this server dials.
     trust_in_servers: Option<Arc<Trust>>,
-    resumable: Arc<Resumable>,
-    /// In Unix seconds: the validity of each certificate in this server's own chains.
+    session_cache: Arc<SessionCache>,
+    /// The validity period of each certificate in this server's own chains, in Unix seconds.
     pub validities: Vec<RangeInclusive<i64>>,
     /// What is wrong with certificates in the stores. Logging is left to the caller.
     pub warnings: Vec<String>,
+    /// The keys that this server presents on inbound connections.
     keys: Arc<Keys>,
+    /// The keys that this server presents on outbound connections.
     client_keys: Arc<Keys>,
     /// Stamps of the files from which this was loaded.
     stamps: Vec<Stamp>,
@@ -66,12 +73,13 @@ pub enum Dates {
 }
 
 impl Current {
-    /// Judges the chains for inbound connections.
+    /// Whether the certificates that this server presents on inbound connections are within their
+    /// validity periods.
     pub fn server_dates(&self, now: UnixTime) -> Dates {
         self.keys.dates(now)
     }
 
-    /// Judges the chains for outbound connections.
+    /// Like [`Current::server_dates`], for outbound connections.
     pub fn client_dates(&self, now: UnixTime) -> Dates {
         self.client_keys.dates(now)
     }
@@ -79,7 +87,7 @@ impl Current {
     /// Rechecks the certificate of a client that resumes a TLS session. Only the session's first
     /// handshake checked the certificate, which may have expired since.
     pub fn check_resumed(&self, session: &Session, now: UnixTime) -> Result<(), PeerError> {
-        let Some(trust) = &self.trust else {
+        let Some(trust) = &self.trust_in_clients else {
             return Ok(());
         };
         if !session.is_resumed() {
@@ -94,7 +102,7 @@ impl Current {
         checked.map_err(|why| {
             // Otherwise the client would resume again. A full handshake reports the reason to the
             // client, or gets a new certificate.
-            self.resumable.forget_all();
+            self.session_cache.clear();
             why.into()
         })
     }
@@ -105,9 +113,14 @@ impl Current {
 type Stamp = Option<(u64, u64, u64, (i64, i64))>;
 
 impl TlsContext {
+    /// Loads the stores that the settings name.
     pub fn new(settings: Tls) -> Result<TlsContext, StoreError> {
         let current = Arc::new(load(&settings)?);
-        Ok(TlsContext::of(settings, current, CrlCache::default()))
+        Ok(TlsContext::from_parts(
+            settings,
+            current,
+            CrlCache::default(),
+        ))
     }
 
     /// Like [`TlsContext::new`], but shares with this context the stores and CRLs that have not
@@ -117,14 +130,18 @@ impl TlsContext {
         if settings != self.settings || stamps(&settings) != current.stamps {
             current = Arc::new(load(&settings)?);
         }
-        Ok(TlsContext::of(settings, current, self.lists.reopen()))
+        Ok(TlsContext::from_parts(
+            settings,
+            current,
+            self.crl_cache.reopen(),
+        ))
     }
 
-    fn of(settings: Tls, current: Arc<Current>, lists: CrlCache) -> TlsContext {
+    fn from_parts(settings: Tls, current: Arc<Current>, crl_cache: CrlCache) -> TlsContext {
         TlsContext {
             stamps: Rank::AboveLeaves.mutex(current.stamps.clone()),
             current: RwLock::new(current),
-            lists: Arc::new(lists),
+            crl_cache: Arc::new(crl_cache),
             settings,
         }
     }
@@ -152,18 +169,21 @@ impl TlsContext {
         load(&self.settings).map(|loaded| *self.current.write() = Arc::new(loaded))
     }
 
-    /// The post-handshake checks: revocation and host name verification. Blocks. `host` is the host
-    /// that this server dialled, or `None` for an inbound connection.
+    /// Runs the checks that follow a handshake, as far as the settings enable them: revocation, and
+    /// host name verification. Blocks.
+    ///
+    /// `host` is the host that this server dialled, or `None` for an inbound connection. `current`
+    /// has the stores that the handshake used.
     pub fn check_peer(
         &self,
         chain: &[CertificateDer<'static>],
         address: IpAddr,
         host: Option<&str>,
-        trust: &Current,
+        current: &Current,
     ) -> Result<(), PeerError> {
-        let (trust, verifies) = match host {
-            Some(_) => (&trust.trust_in_servers, self.settings.verify_server_host),
-            None => (&trust.trust, self.settings.verify_client_host),
+        let (trust, verifies_host) = match host {
+            Some(_) => (&current.trust_in_servers, self.settings.verify_server_host),
+            None => (&current.trust_in_clients, self.settings.verify_client_host),
         };
 
         // The handshake has already decided whether a peer without a certificate is allowed.
@@ -171,11 +191,11 @@ impl TlsContext {
             && !chain.is_empty()
             && let Some(trust) = trust
         {
-            self.lists.check(chain, trust)?;
+            self.crl_cache.check(chain, trust)?;
         }
 
         match chain.first() {
-            Some(own) if verifies => self.check_host(own, address, host),
+            Some(own) if verifies_host => self.check_host(own, address, host),
             _ => Ok(()),
         }
     }
@@ -183,12 +203,15 @@ impl TlsContext {
     /// Checks a client certificate that was accepted in a handshake with other settings. Blocks.
     pub fn check_client(&self, chain: &[CertificateDer<'static>]) -> Result<(), PeerError> {
         let current = self.current();
-        let trust = current.trust.as_ref().ok_or(PeerError::NoTrustStore)?;
+        let trust = current
+            .trust_in_clients
+            .as_ref()
+            .ok_or(PeerError::NoTrustStore)?;
         let (own, others) = chain.split_first().ok_or(PeerError::NoCertificate)?;
         trust.check(own, others, Purpose::Client, UnixTime::now())?;
 
         if self.settings.crl {
-            self.lists.check(chain, trust)
+            self.crl_cache.check(chain, trust)
         } else {
             Ok(())
         }
@@ -200,7 +223,7 @@ impl TlsContext {
         let current = self.current();
         let check = |keys: &Keys, trust: Option<&Trust>, purpose| {
             keys.check_any(|own, others| match trust {
-                Some(trust) if trust.should_accept(own) => {
+                Some(trust) if trust.is_meant_to_accept(own) => {
                     Ok(trust.check(own, others, purpose, UnixTime::now())?)
                 }
                 _ => Ok(()),
@@ -215,7 +238,7 @@ impl TlsContext {
         if self.settings.client_auth == ClientAuth::Need {
             check(
                 &current.client_keys,
-                current.trust.as_deref(),
+                current.trust_in_clients.as_deref(),
                 Purpose::Client,
             )?;
         }
@@ -247,8 +270,8 @@ impl TlsContext {
         settings.crl || settings.verify_server_host || settings.verify_client_host
     }
 
-    /// Checks the IP address first, then the name: the host that was dialled, or else the reverse
-    /// DNS name of the address.
+    /// Checks that a certificate is for the peer at `address`. Tries the IP address first, then the
+    /// name: the host that was dialled, or else the reverse DNS name of the address.
     fn check_host(&self, own: &[u8], address: IpAddr, host: Option<&str>) -> Result<(), PeerError> {
         let by_address = names::check_host(own, &address.to_string());
         let name = host.filter(|host| host.parse::<IpAddr>().is_err());
@@ -265,6 +288,7 @@ impl TlsContext {
     }
 }
 
+/// The stamps of all stores and password files that the settings name.
 fn stamps(settings: &Tls) -> Vec<Stamp> {
     let stamp = |path| {
         let about = std::fs::metadata(path).ok()?;
@@ -276,6 +300,7 @@ fn stamps(settings: &Tls) -> Vec<Stamp> {
     files.map(stamp).collect()
 }
 
+/// Reads all stores, and builds the rustls configurations from them.
 fn load(settings: &Tls) -> Result<Current, StoreError> {
     let stamps = stamps(settings);
     let mut warnings = Vec::new();
@@ -307,7 +332,7 @@ fn load(settings: &Tls) -> Result<Current, StoreError> {
         .as_ref()
         .map(&mut trust_of)
         .transpose()?;
-    let trust = match &settings.server_trust_store {
+    let trust_in_clients = match &settings.server_trust_store {
         Some(store) => Some(trust_of(store)?),
         None => trust_in_servers.clone(),
     };
@@ -316,21 +341,21 @@ fn load(settings: &Tls) -> Result<Current, StoreError> {
     let suites = &settings.cipher_suites;
     let unusable = |e: rustls::Error| store::error(&settings.key_store, StoreProblem::Rustls(e));
 
-    let resumable = Arc::<Resumable>::default();
+    let session_cache = Arc::<SessionCache>::default();
     let versions = versions(protocols);
     let server = ServerConfigs::build(&versions, |groups| {
         let server = ServerConfig::builder_with_provider(provider(suites, groups))
             .with_protocol_versions(&versions)?;
-        let server = match (trust.clone(), settings.client_auth) {
-            (Some(trust), wanted @ (ClientAuth::Want | ClientAuth::Need)) => {
-                server.with_client_cert_verifier(Arc::new(ClientVerifier { trust, wanted }))
+        let server = match (trust_in_clients.clone(), settings.client_auth) {
+            (Some(trust), client_auth @ (ClientAuth::Want | ClientAuth::Need)) => {
+                server.with_client_cert_verifier(Arc::new(ClientVerifier { trust, client_auth }))
             }
             _ => server.with_no_client_auth(),
         };
         let mut server = server.with_cert_resolver(keys.clone());
 
         if settings.resumes {
-            server.session_storage = resumable.clone();
+            server.session_storage = session_cache.clone();
         } else {
             server.send_tls13_tickets = 0;
             server.session_storage = Arc::new(NoServerSessionStorage {});
@@ -339,14 +364,15 @@ fn load(settings: &Tls) -> Result<Current, StoreError> {
     });
 
     let client = trust_in_servers.clone();
-    let client = client.map(|trust| client_of(Some(client_keys.clone()), trust, protocols, suites));
+    let client =
+        client.map(|trust| client_config(Some(client_keys.clone()), trust, protocols, suites));
 
     Ok(Current {
         server: Arc::new(server.map_err(unusable)?),
         client: client.transpose().map_err(unusable)?,
-        trust,
+        trust_in_clients,
         trust_in_servers,
-        resumable,
+        session_cache,
         validities,
         warnings,
         keys,
@@ -372,7 +398,7 @@ pub fn for_client(
         tracing::warn!("{warning}");
     }
 
-    client_of(keys, trust, protocols, cipher_suites)
+    client_config(keys, trust, protocols, cipher_suites)
         .map_err(|e| store::error(trust_store, StoreProblem::Rustls(e)))
 }
 
@@ -391,11 +417,13 @@ pub fn for_own_server(settings: &Tls) -> Result<Arc<ClientConfig>, StoreError> {
     let keys = Keys::read(shown, &mut Vec::new())?;
     let protocols = settings.protocols;
     let suites = &settings.cipher_suites;
-    client_of(Some(keys), trust, protocols, suites)
+    client_config(Some(keys), trust, protocols, suites)
         .map_err(|e| store::error(store, StoreProblem::Rustls(e)))
 }
 
-fn client_of(
+/// Builds a client configuration that verifies servers with `trust`, and presents one of `keys` if
+/// a server asks for a certificate.
+fn client_config(
     keys: Option<Arc<Keys>>,
     trust: Arc<Trust>,
     protocols: TlsProtocols,
@@ -472,12 +500,13 @@ fn versions(protocols: TlsProtocols) -> Vec<&'static SupportedProtocolVersion> {
 struct Keys(Vec<Arc<CertifiedKey>>);
 
 impl Keys {
+    /// Reads the usable keys of a store. Fails if there is none.
     fn read(store: &TlsStore, warnings: &mut Vec<String>) -> Result<Arc<Keys>, StoreError> {
         let mut keys = Vec::new();
         let mut unusable = Vec::new();
         for KeyEntry { name, key, chain } in store::read_keys(store)? {
             warn_if_malformed(store, &chain, "a chain that needs it", warnings);
-            match certified(key, chain) {
+            match certified_key(key, chain) {
                 Ok(key) => keys.push(Arc::new(key)),
                 Err(why) => unusable.push(UnusableKey { name, why }),
             }
@@ -515,7 +544,8 @@ impl Keys {
         }
     }
 
-    /// Passes if the chain of any key does. `check` gets the leaf and the rest.
+    /// Runs `check` on the chain of each key, and succeeds if any chain passes. `check` gets the
+    /// leaf and the rest of the chain.
     fn check_any(
         &self,
         check: impl Fn(&CertificateDer<'_>, &[CertificateDer<'_>]) -> Result<(), PeerError>,
@@ -527,6 +557,7 @@ impl Keys {
             .unwrap_or(Err(PeerError::NoCertificate))
     }
 
+    /// The first key that can sign with one of the peer's signature schemes.
     fn choose(&self, schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         let mut keys = self.0.iter();
         keys.find(|key| key.key.choose_scheme(schemes).is_some())
@@ -534,8 +565,9 @@ impl Keys {
     }
 }
 
-/// Like `CertifiedKey::from_der`, except that certificates below version 3 are accepted.
-fn certified(
+/// Loads a private key, and checks that the key belongs to the first certificate of `chain`. Unlike
+/// `CertifiedKey::from_der`, accepts certificates below version 3.
+fn certified_key(
     key: PrivateKeyDer<'static>,
     chain: Vec<CertificateDer<'static>>,
 ) -> Result<CertifiedKey, KeyError> {

@@ -9,16 +9,19 @@ pub(crate) const OBJECT_IDENTIFIER: u8 = 0x06;
 pub(crate) const SEQUENCE: u8 = 0x30;
 pub(crate) const SET: u8 = 0x31;
 
-/// A context-specific constructed tag.
+/// The tag of the field `[number]` if that field contains other elements: context-specific and
+/// constructed.
 pub(crate) const fn field(number: u8) -> u8 {
     0xa0 | number
 }
 
-/// A context-specific primitive tag.
+/// The tag of the field `[number]` if that field contains plain bytes: context-specific and
+/// primitive.
 pub(crate) const fn plain_field(number: u8) -> u8 {
     0x80 | number
 }
 
+/// One encoded value: a tag, a length and the contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Element<'a> {
     pub tag: u8,
@@ -84,7 +87,8 @@ impl<'a> Reader<'a> {
         Some(Reader(self.take(tag)?.contents))
     }
 
-    /// Like [`Reader::enter`], for an optional element.
+    /// Like [`Reader::enter`], for an optional element. Returns `Some(None)` if the element is
+    /// absent, and `None` if the element is malformed.
     pub(crate) fn enter_if(&mut self, tag: u8) -> Option<Option<Reader<'a>>> {
         if self.next_is(tag) {
             self.enter(tag).map(Some)
@@ -102,7 +106,7 @@ impl<'a> Reader<'a> {
         Some(all)
     }
 
-    /// An unsigned number of up to 31 bits.
+    /// Reads an INTEGER that is not negative and has up to 31 bits.
     pub(crate) fn number(&mut self) -> Option<u32> {
         let digits = self.take(INTEGER)?.contents;
         let is_known = (1..=4).contains(&digits.len()) && digits[0] & 0x80 == 0;

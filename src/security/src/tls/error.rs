@@ -7,6 +7,8 @@ use super::revocation::LIST_BYTES_MAX;
 use super::{PemError, VerifyError};
 use crate::IoError;
 
+/// Why a peer's certificate is not accepted: the certificate is missing, untrusted, revoked, or for
+/// another host.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub enum PeerError {
     #[error("there is no trust store")]

@@ -72,8 +72,8 @@ pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, JksError> {
 
         match tag {
             1 => {
-                let hidden = input.bytes()?;
-                let Some(key) = reveal(hidden, &password) else {
+                let encrypted = input.bytes()?;
+                let Some(key) = decrypt_key(encrypted, &password) else {
                     return Err(JksError::WrongKeyPassword { alias });
                 };
                 let mut chain = Vec::new();
@@ -94,6 +94,7 @@ pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, JksError> {
     Ok(contents)
 }
 
+/// The unread rest of a store. Numbers are big-endian, as Java's `DataOutputStream` writes them.
 struct Input<'a>(&'a [u8]);
 
 impl<'a> Input<'a> {
@@ -130,18 +131,18 @@ impl<'a> Input<'a> {
 
 /// Decrypts a private key: SEQUENCE { SEQUENCE { protector, NULL }, OCTET STRING { salt, key xor
 /// stream, digest } }
-fn reveal(hidden: &[u8], password: &[u8]) -> Option<Vec<u8>> {
-    let mut info = Reader::new(hidden).enter(SEQUENCE)?;
+fn decrypt_key(encrypted: &[u8], password: &[u8]) -> Option<Vec<u8>> {
+    let mut info = Reader::new(encrypted).enter(SEQUENCE)?;
     if !info.take(SEQUENCE)?.contents.starts_with(&PROTECTOR) {
         return None;
     }
     let protected = info.take(OCTET_STRING)?.contents;
     let (salt, rest) = protected.split_at_checked(DIGEST_BYTES)?;
-    let (hidden, check) = rest.split_at_checked(rest.len().checked_sub(DIGEST_BYTES)?)?;
+    let (encrypted, check) = rest.split_at_checked(rest.len().checked_sub(DIGEST_BYTES)?)?;
 
-    let mut key = Vec::with_capacity(hidden.len());
+    let mut key = Vec::with_capacity(encrypted.len());
     let mut stream = Sha1::digest([password, salt].concat());
-    for block in hidden.chunks(DIGEST_BYTES) {
+    for block in encrypted.chunks(DIGEST_BYTES) {
         key.extend(block.iter().zip(stream.iter()).map(|(a, b)| a ^ b));
         stream = Sha1::digest([password, &stream[..]].concat());
     }
@@ -181,7 +182,7 @@ mod tests {
                 let _ = read(&store[..cut.index(store.len())], "");
             }
             let _ = read(&[&MAGIC[..], &bytes].concat(), "");
-            let _ = reveal(&bytes, &[]);
+            let _ = decrypt_key(&bytes, &[]);
         }
     }
 }

@@ -33,7 +33,7 @@ const BMP: u8 = 30;
 /// The certificate's subject in RFC 2253 form, with the most specific RDN first.
 pub fn subject_of(certificate: &[u8]) -> Result<String, PeerError> {
     let parts = parse(certificate)?.subject.parts.into_iter().rev();
-    let parts = parts.map(|part| Vec::from_iter(part.iter().map(rfc2253)).join("+"));
+    let parts = parts.map(|part| Vec::from_iter(part.iter().map(format_attribute)).join("+"));
     Ok(Vec::from_iter(parts.skip_while(String::is_empty)).join(","))
 }
 
@@ -41,7 +41,9 @@ fn parse(certificate: &[u8]) -> Result<Certificate<'_>, PeerError> {
     Certificate::parse(certificate).ok_or(PeerError::Malformed)
 }
 
-fn rfc2253(Attribute { kind, value }: &Attribute<'_>) -> String {
+/// Formats one attribute of a name, as in `CN=alice`. The value is in hexadecimal if the attribute
+/// has no keyword, or the value is not a string.
+fn format_attribute(Attribute { kind, value }: &Attribute<'_>) -> String {
     let keyword = KEYWORDS.iter().find(|(known, _)| known == kind);
     let name = keyword.map_or(kind.as_str(), |(_, keyword)| keyword);
     let hex = value.whole.iter().map(|byte| format!("{byte:02x}"));
@@ -107,7 +109,7 @@ pub fn check_host(certificate: &[u8], host: &str) -> Result<(), PeerError> {
     }
 
     Err(PeerError::OtherHost {
-        names: names.into_iter().map(printed).collect(),
+        names: names.into_iter().map(format_host).collect(),
         host: host.to_owned(),
     })
 }
@@ -119,7 +121,8 @@ pub(super) fn common_name(subject: &Name<'_>) -> Option<String> {
     common.filter_map(|one| string_of(&one.value)).next_back()
 }
 
-fn printed(name: &GeneralName<'_>) -> String {
+/// Formats a host name or an IP address for an error message.
+fn format_host(name: &GeneralName<'_>) -> String {
     let bytes = name.contents;
     if name.tag == x509::DNS {
         return String::from_utf8_lossy(bytes).into_owned();

@@ -25,8 +25,9 @@ const ROUNDS_MAX: u32 = 5_000_000;
 /// Memory limit for scrypt. OpenSSL uses 16 MiB.
 const SCRYPT_BYTES_MAX: u64 = 64 << 20;
 
+/// Why data cannot be decrypted with a password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Refused {
+pub(crate) enum DecryptError {
     Malformed,
     UnknownCipher,
     /// The key derivation would exceed the limits.
@@ -34,32 +35,35 @@ pub(crate) enum Refused {
     WrongPassword,
 }
 
-/// Strips the prefix 1.2.840.113549.1, which nearly all OIDs in a store share.
-pub(super) fn pkcs(identifier: &[u8]) -> &[u8] {
+/// Strips the prefix 1.2.840.113549.1, which nearly all OIDs in a store share. Returns an empty
+/// slice for an OID without that prefix.
+pub(super) fn strip_pkcs_prefix(identifier: &[u8]) -> &[u8] {
     const PKCS: [u8; 7] = [0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01];
     identifier.strip_prefix(&PKCS).unwrap_or_default()
 }
 
 /// Decrypts a PKCS8 key: SEQUENCE { algorithm, bytes }
-pub(super) fn decrypt_key(der: &[u8], password: &str) -> Result<Vec<u8>, Refused> {
-    let mut parts = Reader::new(only(der, SEQUENCE).ok_or(Refused::Malformed)?.contents);
-    let algorithm = parts.take(SEQUENCE).ok_or(Refused::Malformed)?;
-    let sealed = parts.take(OCTET_STRING).ok_or(Refused::Malformed)?;
-    let key = decrypt(algorithm, sealed.contents, password)?;
+pub(super) fn decrypt_key(der: &[u8], password: &str) -> Result<Vec<u8>, DecryptError> {
+    let mut parts = Reader::new(only(der, SEQUENCE).ok_or(DecryptError::Malformed)?.contents);
+    let algorithm = parts.take(SEQUENCE).ok_or(DecryptError::Malformed)?;
+    let ciphertext = parts.take(OCTET_STRING).ok_or(DecryptError::Malformed)?;
+    let key = decrypt(algorithm, ciphertext.contents, password)?;
 
     // RC4 has no padding that could show a wrong password.
-    only(&key, SEQUENCE).ok_or(Refused::WrongPassword)?;
+    only(&key, SEQUENCE).ok_or(DecryptError::WrongPassword)?;
     Ok(key)
 }
 
 /// Decrypts bytes with an algorithm: SEQUENCE { scheme, parameters }
 pub(super) fn decrypt(
     algorithm: Element<'_>,
-    sealed: &[u8],
+    ciphertext: &[u8],
     password: &str,
-) -> Result<Vec<u8>, Refused> {
+) -> Result<Vec<u8>, DecryptError> {
     let mut parts = Reader::new(algorithm.contents);
-    let scheme = parts.take(OBJECT_IDENTIFIER).ok_or(Refused::Malformed)?;
+    let scheme = parts
+        .take(OBJECT_IDENTIFIER)
+        .ok_or(DecryptError::Malformed)?;
     let mut salt_and_rounds = || {
         let mut parameters = parts.enter(SEQUENCE)?;
         Some((
@@ -68,42 +72,43 @@ pub(super) fn decrypt(
         ))
     };
 
-    let opened = match pkcs(scheme.contents) {
+    let decrypted = match strip_pkcs_prefix(scheme.contents) {
         [5, 13] => {
             let scheme = EncryptionScheme::try_from(algorithm.whole);
-            return open_pbes2(
-                &scheme.map_err(|_| Refused::UnknownCipher)?,
+            return decrypt_pbes2(
+                &scheme.map_err(|_| DecryptError::UnknownCipher)?,
                 password,
-                sealed,
+                ciphertext,
             );
         }
         [5, 3] => {
-            let (salt, rounds) = salt_and_rounds().ok_or(Refused::Malformed)?;
+            let (salt, rounds) = salt_and_rounds().ok_or(DecryptError::Malformed)?;
             let derived = derive_with_md5(password, salt, rounds)?;
-            let (key, start) = derived.split_at(8);
-            open_cbc::<Des>(key, start, sealed)
+            let (key, iv) = derived.split_at(8);
+            decrypt_cbc::<Des>(key, iv, ciphertext)
         }
         [12, 1, cipher] => {
-            let (salt, rounds) = salt_and_rounds().ok_or(Refused::Malformed)?;
-            let secret = Secret::new(password, salt, rounds)?;
+            let (salt, rounds) = salt_and_rounds().ok_or(DecryptError::Malformed)?;
+            let kdf = Pkcs12Kdf::new(password, salt, rounds)?;
             match cipher {
-                1 => secret.open_rc4(16, sealed),
-                2 => secret.open_rc4(5, sealed),
-                3 => secret.open::<TdesEde3>(24, sealed),
-                5 => secret.open::<Rc2>(16, sealed),
-                6 => secret.open::<Rc2>(5, sealed),
-                _ => return Err(Refused::UnknownCipher),
+                1 => kdf.decrypt_rc4(16, ciphertext),
+                2 => kdf.decrypt_rc4(5, ciphertext),
+                3 => kdf.decrypt_block_cipher::<TdesEde3>(24, ciphertext),
+                5 => kdf.decrypt_block_cipher::<Rc2>(16, ciphertext),
+                6 => kdf.decrypt_block_cipher::<Rc2>(5, ciphertext),
+                _ => return Err(DecryptError::UnknownCipher),
             }
         }
-        _ => return Err(Refused::UnknownCipher),
+        _ => return Err(DecryptError::UnknownCipher),
     };
-    opened.ok_or(Refused::WrongPassword)
+    decrypted.ok_or(DecryptError::WrongPassword)
 }
 
-/// PBKDF1, as in RFC 8018, section 5.1. OpenSSL 1.0 encrypted PEM keys with it by default.
-fn derive_with_md5(password: &str, salt: &[u8], rounds: u32) -> Result<[u8; 16], Refused> {
+/// Derives a DES key and an IV from the password by PBKDF1 (RFC 8018, section 5.1). OpenSSL 1.0
+/// encrypted PEM keys this way by default.
+fn derive_with_md5(password: &str, salt: &[u8], rounds: u32) -> Result<[u8; 16], DecryptError> {
     if rounds > ROUNDS_MAX {
-        return Err(Refused::TooMuchWork);
+        return Err(DecryptError::TooMuchWork);
     }
 
     let first = Md5::new().chain_update(password).chain_update(salt);
@@ -111,17 +116,18 @@ fn derive_with_md5(password: &str, salt: &[u8], rounds: u32) -> Result<[u8; 16],
     Ok(hash.into())
 }
 
-fn open_cbc<C: BlockCipherDecrypt + KeyInit>(
+fn decrypt_cbc<C: BlockCipherDecrypt + KeyInit>(
     key: &[u8],
-    start: &[u8],
-    sealed: &[u8],
+    iv: &[u8],
+    ciphertext: &[u8],
 ) -> Option<Vec<u8>> {
-    let cipher = Decryptor::<C>::new_from_slices(key, start).ok()?;
-    cipher.decrypt_padded_vec::<Pkcs7>(sealed).ok()
+    let cipher = Decryptor::<C>::new_from_slices(key, iv).ok()?;
+    cipher.decrypt_padded_vec::<Pkcs7>(ciphertext).ok()
 }
 
-/// Input to the legacy PKCS12 key derivation.
-pub(super) struct Secret<'a> {
+/// The legacy key derivation function of PKCS12, with the password, the salt and the number of
+/// rounds.
+pub(super) struct Pkcs12Kdf<'a> {
     password: Vec<u8>,
     salt: &'a [u8],
     rounds: u32,
@@ -131,14 +137,18 @@ const FOR_KEY: u8 = 1;
 const FOR_IV: u8 = 2;
 const FOR_MAC: u8 = 3;
 
-impl<'a> Secret<'a> {
-    pub(super) fn new(password: &str, salt: &'a [u8], rounds: u32) -> Result<Secret<'a>, Refused> {
+impl<'a> Pkcs12Kdf<'a> {
+    pub(super) fn new(
+        password: &str,
+        salt: &'a [u8],
+        rounds: u32,
+    ) -> Result<Pkcs12Kdf<'a>, DecryptError> {
         if rounds > ROUNDS_MAX {
-            return Err(Refused::TooMuchWork);
+            return Err(DecryptError::TooMuchWork);
         }
 
         let units = password.encode_utf16().chain([0]);
-        Ok(Secret {
+        Ok(Pkcs12Kdf {
             password: units.flat_map(u16::to_be_bytes).collect(),
             salt,
             rounds,
@@ -178,7 +188,8 @@ impl<'a> Secret<'a> {
         out
     }
 
-    pub(super) fn verifies<D: Digest + BlockSizeUser>(
+    /// Whether `expected` is the HMAC of `content`, with a key that is derived from the password.
+    pub(super) fn is_valid_mac<D: Digest + BlockSizeUser>(
         &self,
         content: &[u8],
         expected: &[u8],
@@ -188,37 +199,40 @@ impl<'a> Secret<'a> {
         mac.is_ok_and(|mac| mac.chain_update(content).verify_slice(expected).is_ok())
     }
 
-    fn open<C: BlockCipherDecrypt + KeyInit>(
+    fn decrypt_block_cipher<C: BlockCipherDecrypt + KeyInit>(
         &self,
         key_bytes: usize,
-        sealed: &[u8],
+        ciphertext: &[u8],
     ) -> Option<Vec<u8>> {
         let key = self.derive::<Sha1>(FOR_KEY, key_bytes);
-        let start = self.derive::<Sha1>(FOR_IV, C::block_size());
-        open_cbc::<C>(&key, &start, sealed)
+        let iv = self.derive::<Sha1>(FOR_IV, C::block_size());
+        decrypt_cbc::<C>(&key, &iv, ciphertext)
     }
 
-    fn open_rc4(&self, key_bytes: usize, sealed: &[u8]) -> Option<Vec<u8>> {
+    fn decrypt_rc4(&self, key_bytes: usize, ciphertext: &[u8]) -> Option<Vec<u8>> {
         let key = self.derive::<Sha1>(FOR_KEY, key_bytes);
-        let mut opened = sealed.to_vec();
-        Rc4::new_from_slice(&key).ok()?.apply_keystream(&mut opened);
-        Some(opened)
+        let mut decrypted = ciphertext.to_vec();
+        Rc4::new_from_slice(&key)
+            .ok()?
+            .apply_keystream(&mut decrypted);
+        Some(decrypted)
     }
 }
 
-fn open_pbes2(
+fn decrypt_pbes2(
     scheme: &EncryptionScheme,
     password: &str,
-    sealed: &[u8],
-) -> Result<Vec<u8>, Refused> {
+    ciphertext: &[u8],
+) -> Result<Vec<u8>, DecryptError> {
     if !is_within_limits(scheme) {
-        return Err(Refused::TooMuchWork);
+        return Err(DecryptError::TooMuchWork);
     }
 
-    let opened = scheme.decrypt(password, sealed);
-    opened.map_err(|_| Refused::WrongPassword)
+    let decrypted = scheme.decrypt(password, ciphertext);
+    decrypted.map_err(|_| DecryptError::WrongPassword)
 }
 
+/// Whether the scheme's key derivation stays within [`ROUNDS_MAX`] and [`SCRYPT_BYTES_MAX`].
 fn is_within_limits(scheme: &EncryptionScheme) -> bool {
     // Older schemes are rejected later, without any work.
     let Some(parameters) = scheme.pbes2() else {
@@ -245,18 +259,18 @@ mod tests {
 
     use super::*;
 
-    fn opened(kdf: Kdf) -> Result<Vec<u8>, Refused> {
+    fn decrypted(kdf: Kdf) -> Result<Vec<u8>, DecryptError> {
         let encryption = Cipher::Aes256Cbc { iv: [0; 16] };
         let scheme = EncryptionScheme::Pbes2(Parameters { kdf, encryption });
-        open_pbes2(&scheme, "secret", &[0; 32])
+        decrypt_pbes2(&scheme, "secret", &[0; 32])
     }
 
     #[test]
     fn excessive_iteration_count_is_rejected() {
         let mut rounds = Pbkdf2Params::hmac_sha256(1, b"salt").unwrap();
-        assert_eq!(opened(rounds.into()), Err(Refused::WrongPassword));
+        assert_eq!(decrypted(rounds.into()), Err(DecryptError::WrongPassword));
         rounds.iteration_count = ROUNDS_MAX + 1;
-        assert_eq!(opened(rounds.into()), Err(Refused::TooMuchWork));
+        assert_eq!(decrypted(rounds.into()), Err(DecryptError::TooMuchWork));
     }
 
     #[test]
@@ -270,9 +284,9 @@ mod tests {
                 parallelization,
                 key_length: None,
             };
-            opened(work.into())
+            decrypted(work.into())
         };
-        assert_eq!(with(16, 8, 1), Err(Refused::WrongPassword));
+        assert_eq!(with(16, 8, 1), Err(DecryptError::WrongPassword));
         for (cost, block_size, parallelization) in [
             (0, 8, 1),
             (1 << 50, 8, 1),
@@ -280,7 +294,7 @@ mod tests {
             (2, u16::MAX, u16::MAX),
         ] {
             let refused = with(cost, block_size, parallelization);
-            assert_eq!(refused, Err(Refused::TooMuchWork), "{cost}");
+            assert_eq!(refused, Err(DecryptError::TooMuchWork), "{cost}");
         }
     }
 }

@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::contents::{Contents, KeyEntry};
-use super::pbe::{self, Refused};
+use super::pbe::{self, DecryptError};
 
 /// Why a PEM file cannot be read. Lines are counted from 1.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -40,13 +40,13 @@ pub enum PemError {
     WrongPassword,
 }
 
-impl From<Refused> for PemError {
-    fn from(error: Refused) -> PemError {
+impl From<DecryptError> for PemError {
+    fn from(error: DecryptError) -> PemError {
         match error {
-            Refused::Malformed => PemError::DamagedKey,
-            Refused::UnknownCipher => PemError::UnsupportedCipher,
-            Refused::TooMuchWork => PemError::TooMuchWork,
-            Refused::WrongPassword => PemError::WrongPassword,
+            DecryptError::Malformed => PemError::DamagedKey,
+            DecryptError::UnknownCipher => PemError::UnsupportedCipher,
+            DecryptError::TooMuchWork => PemError::TooMuchWork,
+            DecryptError::WrongPassword => PemError::WrongPassword,
         }
     }
 }
@@ -128,6 +128,7 @@ pub(crate) fn sections(text: &str) -> Result<Vec<(&str, Vec<u8>)>, PemError> {
     }
 }
 
+/// The label of a BEGIN or END line, such as `CERTIFICATE`.
 fn marker<'a>(line: &'a str, begin: &str) -> Option<&'a str> {
     line.strip_circumfix(begin, "-----")
 }

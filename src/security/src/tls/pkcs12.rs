@@ -11,7 +11,7 @@ use super::contents::{Contents, KeyEntry};
 use super::der::{
     Element, OBJECT_IDENTIFIER, OCTET_STRING, Reader, SEQUENCE, SET, field, only, plain_field,
 };
-use super::pbe::{self, Refused, Secret, pkcs};
+use super::pbe::{self, DecryptError, Pkcs12Kdf, strip_pkcs_prefix};
 
 /// Why a PKCS12 store cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -28,13 +28,13 @@ pub enum Pkcs12Error {
     TooMuchWork,
 }
 
-impl From<Refused> for Pkcs12Error {
-    fn from(error: Refused) -> Pkcs12Error {
+impl From<DecryptError> for Pkcs12Error {
+    fn from(error: DecryptError) -> Pkcs12Error {
         match error {
-            Refused::Malformed => Damaged,
-            Refused::UnknownCipher => Unsupported,
-            Refused::TooMuchWork => Pkcs12Error::TooMuchWork,
-            Refused::WrongPassword => Pkcs12Error::WrongPassword,
+            DecryptError::Malformed => Damaged,
+            DecryptError::UnknownCipher => Unsupported,
+            DecryptError::TooMuchWork => Pkcs12Error::TooMuchWork,
+            DecryptError::WrongPassword => Pkcs12Error::WrongPassword,
         }
     }
 }
@@ -46,9 +46,13 @@ const TRUSTED: [u8; 12] = [
     0x60, 0x86, 0x48, 0x01, 0x86, 0xf9, 0x66, 0xad, 0xca, 0x7b, 0x01, 0x01,
 ];
 
+/// Reads the keys and certificates of a store.
+///
+/// A store is a list of safes, each of which may be encrypted. A safe is a list of bags, and a bag
+/// holds one item, such as a key or a certificate. The store may end with a MAC over all safes.
 pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, Pkcs12Error> {
-    let mut found = Found::default();
-    let mut store = list(file).ok_or(Damaged)?;
+    let mut found = BagContents::default();
+    let mut store = sequence(file).ok_or(Damaged)?;
     let version = store.number();
     let (kind, mut content) = store.any().and_then(content).ok_or(Damaged)?;
     if version != Some(3) || kind != DATA {
@@ -60,20 +64,20 @@ pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, Pkcs12Error>
         check_mac(store.enter(SEQUENCE).ok_or(Damaged)?, password, safes)?;
     }
 
-    for safe in list(safes).and_then(Reader::all).ok_or(Damaged)? {
+    for safe in sequence(safes).and_then(Reader::all).ok_or(Damaged)? {
         let (kind, mut content) = self::content(safe).ok_or(Damaged)?;
-        let opened;
+        let decrypted;
         let bags = if kind == DATA {
             content.take(OCTET_STRING).ok_or(Damaged)?.contents
         } else if kind == ENCRYPTED_DATA {
-            let (algorithm, sealed) = encrypted(content).ok_or(Damaged)?;
-            opened = pbe::decrypt(algorithm, sealed, password)?;
-            &opened
+            let (algorithm, ciphertext) = encrypted(content).ok_or(Damaged)?;
+            decrypted = pbe::decrypt(algorithm, ciphertext, password)?;
+            &decrypted
         } else {
             return Err(Unsupported);
         };
 
-        for bag in list(bags).and_then(Reader::all).ok_or(Damaged)? {
+        for bag in sequence(bags).and_then(Reader::all).ok_or(Damaged)? {
             found.add(bag, password)?;
         }
     }
@@ -81,14 +85,15 @@ pub(crate) fn read(file: &[u8], password: &str) -> Result<Contents, Pkcs12Error>
     Ok(found.contents())
 }
 
-fn list(bytes: &[u8]) -> Option<Reader<'_>> {
-    only(bytes, SEQUENCE).map(|list| Reader::new(list.contents))
+/// Reads the elements of `bytes`, which must be exactly one SEQUENCE.
+fn sequence(bytes: &[u8]) -> Option<Reader<'_>> {
+    only(bytes, SEQUENCE).map(|sequence| Reader::new(sequence.contents))
 }
 
 /// Returns the type and the value of SEQUENCE { type, `[0]` value }
 fn content(info: Element<'_>) -> Option<(&[u8], Reader<'_>)> {
-    let mut info = list(info.whole)?;
-    let kind = pkcs(info.take(OBJECT_IDENTIFIER)?.contents);
+    let mut info = sequence(info.whole)?;
+    let kind = strip_pkcs_prefix(info.take(OBJECT_IDENTIFIER)?.contents);
     Some((kind, info.enter(field(0))?))
 }
 
@@ -114,17 +119,17 @@ fn check_mac(mut mac: Reader<'_>, password: &str, content: &[u8]) -> Result<(), 
     } else {
         mac.number().ok_or(Damaged)?
     };
-    let secret = Secret::new(password, salt, rounds)?;
+    let kdf = Pkcs12Kdf::new(password, salt, rounds)?;
 
     let is_right = match algorithm.take(OBJECT_IDENTIFIER).ok_or(Damaged)?.contents {
-        [0x2b, 0x0e, 0x03, 0x02, 0x1a] => secret.verifies::<Sha1>(content, expected),
+        [0x2b, 0x0e, 0x03, 0x02, 0x1a] => kdf.is_valid_mac::<Sha1>(content, expected),
         [0x60, 0x86, 0x48, 0x01, 0x65, 0x03, 0x04, 0x02, sha2] => match sha2 {
-            1 => secret.verifies::<Sha256>(content, expected),
-            2 => secret.verifies::<Sha384>(content, expected),
-            3 => secret.verifies::<Sha512>(content, expected),
-            4 => secret.verifies::<Sha224>(content, expected),
-            5 => secret.verifies::<Sha512_224>(content, expected),
-            6 => secret.verifies::<Sha512_256>(content, expected),
+            1 => kdf.is_valid_mac::<Sha256>(content, expected),
+            2 => kdf.is_valid_mac::<Sha384>(content, expected),
+            3 => kdf.is_valid_mac::<Sha512>(content, expected),
+            4 => kdf.is_valid_mac::<Sha224>(content, expected),
+            5 => kdf.is_valid_mac::<Sha512_224>(content, expected),
+            6 => kdf.is_valid_mac::<Sha512_256>(content, expected),
             _ => return Err(Unsupported),
         },
         _ => return Err(Unsupported),
@@ -138,7 +143,7 @@ fn check_mac(mut mac: Reader<'_>, password: &str, content: &[u8]) -> Result<(), 
 
 /// The contents of a store's bags, each with its attributes.
 #[derive(Default)]
-struct Found {
+struct BagContents {
     keys: Vec<(BagAttributes, Vec<u8>)>,
     certificates: Vec<(BagAttributes, Vec<u8>)>,
 }
@@ -156,7 +161,7 @@ impl BagAttributes {
     /// values } for each attribute.
     fn parse(bag: Element<'_>) -> Option<BagAttributes> {
         let mut attrs = BagAttributes::default();
-        let mut bag = list(bag.whole)?;
+        let mut bag = sequence(bag.whole)?;
         let _kind = bag.any()?;
         let _value = bag.any()?;
         if bag.is_empty() {
@@ -164,10 +169,10 @@ impl BagAttributes {
         }
 
         for attribute in bag.enter(SET)?.all()? {
-            let mut attribute = list(attribute.whole)?;
+            let mut attribute = sequence(attribute.whole)?;
             let kind = attribute.take(OBJECT_IDENTIFIER)?.contents;
             let value = attribute.enter(SET)?.any();
-            match (pkcs(kind), value) {
+            match (strip_pkcs_prefix(kind), value) {
                 ([9, 20], Some(name)) => {
                     let units = name.contents.as_chunks::<2>().0.iter();
                     let units = units.map(|pair| u16::from_be_bytes([pair[0], pair[1]]));
@@ -181,7 +186,7 @@ impl BagAttributes {
     }
 }
 
-impl Found {
+impl BagContents {
     /// Adds the key or the certificate in a bag: SEQUENCE { type, `[0]` value, SET of attributes }
     fn add(&mut self, bag: Element<'_>, password: &str) -> Result<(), Pkcs12Error> {
         let (kind, mut value) = content(bag).ok_or(Damaged)?;
@@ -192,8 +197,8 @@ impl Found {
                 self.keys.push((attrs, key.whole.to_vec()));
             }
             [12, 10, 1, 2] => {
-                let sealed = value.take(SEQUENCE).ok_or(Damaged)?;
-                let key = pbe::decrypt_key(sealed.whole, password)?;
+                let ciphertext = value.take(SEQUENCE).ok_or(Damaged)?;
+                let key = pbe::decrypt_key(ciphertext.whole, password)?;
                 self.keys.push((attrs, key));
             }
             [12, 10, 1, 3] => {
@@ -210,8 +215,9 @@ impl Found {
         Ok(())
     }
 
+    /// Pairs each key with a certificate chain, and selects the trusted certificates.
     fn contents(self) -> Contents {
-        let Found { keys, certificates } = self;
+        let BagContents { keys, certificates } = self;
         let own = |attrs: &BagAttributes| {
             let is_pair = |other: &BagAttributes| other.pair.is_some() && other.pair == attrs.pair;
             let pair = certificates.iter().find(|(other, _)| is_pair(other));
@@ -326,7 +332,7 @@ mod tests {
         let algorithm = only(&algorithm, SEQUENCE).unwrap();
         assert_eq!(
             pbe::decrypt(algorithm, &[0; 8], ""),
-            Err(Refused::TooMuchWork)
+            Err(DecryptError::TooMuchWork)
         );
     }
 

@@ -1,4 +1,5 @@
-//! Fetches and caches CRLs from the distribution points that certificates name.
+//! Checks certificates for revocation. Fetches and caches the certificate revocation lists (CRLs)
+//! from the distribution points, which are URLs in the certificates.
 //!
 //! Only certificates that chain to the trust store are checked: others could name any host. Blocks,
 //! so callers need a dedicated thread. Corresponds to the revocation checker that Java's `X509Util`
@@ -26,15 +27,15 @@ use super::x509::Certificate;
 use super::{CrlError, CrlFailure, PeerError};
 
 /// A cached CRL is refetched after this time, to pick up changes.
-const FRESH: Duration = Duration::from_secs(30);
+const REFETCH_INTERVAL: Duration = Duration::from_secs(30);
 /// Timeout for fetching one CRL, including all addresses and redirects. Two of these fit into the
 /// handshake timeout.
-const TIMEOUT: Duration = Duration::from_secs(4);
-/// After this time a chain is rejected, and no more of its CRLs are fetched. The handshake has
-/// timed out by then.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(4);
+/// Time limit for checking a whole chain. After this time the chain is rejected, and no more CRLs
+/// are fetched. The handshake has timed out by then.
 const CHAIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// A larger CRL counts as unavailable. This is about 100,000 entries, which take about 40 MiB once
-/// parsed.
+/// Size limit for a CRL. A larger CRL counts as unavailable. This is about 100,000 entries, which
+/// take about 40 MiB once parsed.
 pub(super) const LIST_BYTES_MAX: u64 = 4 << 20;
 /// A CRL is valid this long before thisUpdate and after nextUpdate, as in the JDK, because clocks
 /// differ.
@@ -47,28 +48,32 @@ const DISTRIBUTION_POINTS_MAX: usize = 4;
 const REDIRECTS_MAX: usize = 8;
 /// How many distribution points are cached. At the limit, the least recently used is evicted.
 const LISTS_MAX: usize = 32;
-/// A file's timestamps may miss a second change within this time. The coarsest have steps of 2 s.
+/// How old a file must be before the timestamps are sure to show the next change. The coarsest file
+/// systems have steps of 2 s.
 const TIMESTAMP_STEP: Duration = Duration::from_secs(3);
 
 /// A CRL, or the reason why there is none.
 type Loaded = Result<Arc<Crl>, CrlError>;
 
+/// Checks chains for revocation, and caches the CRL of each distribution point by URL.
 #[derive(Default)]
 pub(crate) struct CrlCache {
     cached: Mutex<HashMap<String, DistributionPoint>>,
     downloads: Downloads,
 }
 
-/// What each distribution point has last sent. A parsed CRL takes ten times its size, so an
-/// unchanged one is shared.
+/// Fetches CRLs, and remembers what each distribution point has last sent. A parsed CRL takes ten
+/// times the memory of the file, so an unchanged CRL is shared and not parsed again.
 #[derive(Default)]
 struct Downloads {
     last: Arc<Mutex<HashMap<String, Download>>>,
-    /// Whether a host's word, or a file's metadata, is enough to take a CRL for unchanged. Only for
-    /// self-checks, because either could hide a revocation.
+    /// Whether a CRL counts as unchanged, without being read, if the host responds with 304 or the
+    /// file's metadata is the same. Set only for self-checks, because either could hide a
+    /// revocation.
     is_conditional: bool,
 }
 
+/// The last CRL that a distribution point has sent.
 #[derive(Clone)]
 struct Download {
     hash: Digest,
@@ -77,6 +82,7 @@ struct Download {
     condition: Option<String>,
 }
 
+/// The result of reading a URL. `Unchanged` occurs only if the request had a condition.
 enum Response {
     Unchanged,
     Body {
@@ -86,11 +92,12 @@ enum Response {
 }
 
 impl Downloads {
-    fn fetch(&self, place: &str, until: Instant) -> Loaded {
-        let last = self.last.lock().get(place).cloned();
+    /// Fetches and parses the CRL at `url`. Returns the previous CRL if the contents are the same.
+    fn fetch(&self, url: &str, deadline: Instant) -> Loaded {
+        let last = self.last.lock().get(url).cloned();
         let reusable = last.as_ref().filter(|_| self.is_conditional);
         let condition = reusable.and_then(|last| last.condition.as_deref());
-        let Response::Body { bytes, condition } = request(place, condition, until)? else {
+        let Response::Body { bytes, condition } = request(url, condition, deadline)? else {
             return Ok(last.ok_or(CrlError::Malformed)?.list);
         };
 
@@ -101,7 +108,7 @@ impl Downloads {
         };
 
         let mut all = self.last.lock();
-        if all.len() >= LISTS_MAX && !all.contains_key(place) {
+        if all.len() >= LISTS_MAX && !all.contains_key(url) {
             all.clear();
         }
         let download = Download {
@@ -109,15 +116,17 @@ impl Downloads {
             list: list.clone(),
             condition,
         };
-        all.insert(place.to_owned(), download);
+        all.insert(url.to_owned(), download);
         Ok(list)
     }
 }
 
+/// The cache's entry for one URL.
 #[derive(Clone)]
 struct DistributionPoint {
     last_used: Instant,
-    /// Locked during a fetch, so that other checks that need the same CRL wait.
+    /// The result of the fetches. Locked during a fetch, so that other checks that need the same
+    /// CRL wait.
     list: Arc<Mutex<FetchState>>,
     /// The CRL from this distribution point that most recently gave a valid verdict.
     last_valid: Option<Arc<Crl>>,
@@ -125,16 +134,19 @@ struct DistributionPoint {
     latest: Option<Arc<Crl>>,
 }
 
+/// What the fetches from one distribution point have produced.
 #[derive(Default)]
 struct FetchState {
-    asked: Option<Instant>,
+    /// When the last fetch ended, with or without success.
+    fetched_at: Option<Instant>,
+    /// The CRL of the last successful fetch.
     list: Option<Arc<Crl>>,
     /// The error of the last failed fetch.
     error: Option<CrlError>,
 }
 
 /// What a check does about a distribution point that has never sent a CRL, and whose last fetch
-/// failed less than [`FRESH`] ago.
+/// failed less than [`REFETCH_INTERVAL`] ago.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RecentFailure {
     /// Reports that failure again, without a fetch.
@@ -144,8 +156,8 @@ enum RecentFailure {
 }
 
 impl CrlCache {
-    /// An empty cache, as in a new process. It must reach each distribution point, but reuses the
-    /// unchanged CRLs.
+    /// Returns an empty cache, as a new process would have, for a self-check. The new cache must
+    /// reach each distribution point, but shares the CRLs that have not changed.
     pub(crate) fn reopen(&self) -> CrlCache {
         CrlCache {
             cached: Mutex::default(),
@@ -156,7 +168,8 @@ impl CrlCache {
         }
     }
 
-    /// Fails if a certificate in the chain is revoked, or is not covered by any CRL.
+    /// Checks a peer's chain for revocation. Fails if a certificate in the chain is revoked, or is
+    /// not covered by any CRL.
     pub(crate) fn check(
         &self,
         shown: &[CertificateDer<'static>],
@@ -170,22 +183,23 @@ impl CrlCache {
         // any host or file. The trust anchor is not checked.
         for (depth, link) in chain.iter().enumerate().rev().skip(1) {
             let certificate = Certificate::parse(link.der()).ok_or(PeerError::Malformed)?;
-            let places = &certificate.extensions.revocation_lists;
-            self.judge(places, began, |list| is_listed(&chain[depth..], list, now))?;
+            let urls = &certificate.extensions.crl_urls;
+            self.check_certificate(urls, began, |list| is_listed(&chain[depth..], list, now))?;
         }
         Ok(())
     }
 
-    /// Fails if a CRL from these distribution points lists the certificate, or if none gives a
-    /// verdict.
-    fn judge(
+    /// Checks one certificate against the CRLs at `urls`. Fails if any of those CRLs lists the
+    /// certificate, or if none gives a verdict. A CRL gives no verdict if `is_listed` fails, for
+    /// example because the CRL has expired.
+    fn check_certificate(
         &self,
-        places: &[&str],
+        urls: &[&str],
         began: Instant,
         is_listed: impl Fn(&Crl) -> Result<bool, CrlError>,
     ) -> Result<(), PeerError> {
-        let places = &places[..places.len().min(DISTRIBUTION_POINTS_MAX)];
-        if places.is_empty() {
+        let urls = &urls[..urls.len().min(DISTRIBUTION_POINTS_MAX)];
+        if urls.is_empty() {
             return Err(PeerError::NoDistributionPoint);
         }
 
@@ -193,18 +207,18 @@ impl CrlCache {
         // A host that failed recently is retried only if no other host gives a verdict.
         for on_failure in [RecentFailure::Reuse, RecentFailure::Retry] {
             failures.clear();
-            for (place, list) in places.iter().zip(self.get_all(places, began, on_failure)) {
-                match list.and_then(|list| self.ask(place, list, &is_listed)) {
+            for (url, list) in urls.iter().zip(self.get_all(urls, began, on_failure)) {
+                match list.and_then(|list| self.consult_crls(url, list, &is_listed)) {
                     Ok(true) => return Err(PeerError::Revoked),
                     Ok(false) => {}
                     Err(why) => failures.push(CrlFailure {
-                        url: (*place).to_owned(),
+                        url: (*url).to_owned(),
                         why,
                     }),
                 }
             }
 
-            if failures.len() < places.len() {
+            if failures.len() < urls.len() {
                 return Ok(());
             }
         }
@@ -212,22 +226,26 @@ impl CrlCache {
         Err(PeerError::RevocationUnknown(failures))
     }
 
-    /// Checks the fetched CRL and the cached ones. An on-path attacker can send any CRL, including
-    /// an old one with a valid signature. So an earlier CRL is used if the fetched one gives no
-    /// verdict, and whatever the newest CRL revokes stays revoked. The newest does not decide
-    /// alone, because the issuer's clock may have been set back since.
-    fn ask(
+    /// Whether a distribution point revokes a certificate, according to the fetched CRL, `loaded`,
+    /// and the earlier CRLs from that point. Also remembers the CRL that gave the verdict.
+    ///
+    /// An on-path attacker can send any CRL, including an old one with a valid signature. For
+    /// example, Monday's CRL does not list a certificate, Tuesday's does, and the attacker then
+    /// replays Monday's. So whatever the newest CRL revokes stays revoked, and an earlier CRL is
+    /// used if the fetched one gives no verdict. The newest CRL does not decide alone, because the
+    /// issuer's clock may have been set back since.
+    fn consult_crls(
         &self,
-        place: &str,
+        url: &str,
         loaded: Arc<Crl>,
         is_listed: impl Fn(&Crl) -> Result<bool, CrlError>,
     ) -> Result<bool, CrlError> {
-        let known = self.cached.lock().get(place).cloned();
+        let known = self.cached.lock().get(url).cloned();
         let (last_valid, latest) =
             known.map_or((None, None), |known| (known.last_valid, known.latest));
 
-        let (told, list) = match is_listed(&loaded) {
-            Ok(told) => (told, loaded),
+        let (is_revoked, list) = match is_listed(&loaded) {
+            Ok(is_revoked) => (is_revoked, loaded),
             Err(why) => {
                 let mut before = last_valid.into_iter().chain(latest.clone());
                 before
@@ -237,31 +255,30 @@ impl CrlCache {
         };
 
         let later = latest.filter(|latest| list.is_before(latest));
-        let told_later = later.and_then(|later| is_listed(&later).ok());
+        let later_verdict = later.and_then(|later| is_listed(&later).ok());
 
-        if let Some(place) = self.cached.lock().get_mut(place) {
-            if told_later.is_none() {
-                place.latest = Some(list.clone());
+        if let Some(point) = self.cached.lock().get_mut(url) {
+            if later_verdict.is_none() {
+                point.latest = Some(list.clone());
             }
-            place.last_valid = Some(list);
+            point.last_valid = Some(list);
         }
 
-        Ok(told || told_later == Some(true))
+        Ok(is_revoked || later_verdict == Some(true))
     }
 
     /// Fetches from all distribution points in parallel, so that a hung host does not use up the
     /// time for the mirrors.
-    fn get_all(&self, places: &[&str], began: Instant, on_failure: RecentFailure) -> Vec<Loaded> {
-        let Some((first, others)) = places.split_first() else {
+    fn get_all(&self, urls: &[&str], began: Instant, on_failure: RecentFailure) -> Vec<Loaded> {
+        let Some((first, others)) = urls.split_first() else {
             return Vec::new();
         };
 
         std::thread::scope(|scope| {
             let mut threads = Vec::new();
-            for place in others {
+            for url in others {
                 let thread = std::thread::Builder::new().name("crl-load".to_owned());
-                threads
-                    .push(thread.spawn_scoped(scope, move || self.get(place, began, on_failure)));
+                threads.push(thread.spawn_scoped(scope, move || self.get(url, began, on_failure)));
             }
 
             let mut all = vec![self.get(first, began, on_failure)];
@@ -274,27 +291,27 @@ impl CrlCache {
     }
 
     /// The CRL of one distribution point, from the cache or newly fetched. `began` is when the
-    /// chain check started. Each fetch gets the full `TIMEOUT`, because other chains share the
-    /// result: a fetch that was cut short would keep an old CRL in use.
-    fn get(&self, place: &str, began: Instant, on_failure: RecentFailure) -> Loaded {
-        let until = began + CHAIN_TIMEOUT;
-        let list = self.place(place, began);
-        let cached = list.try_lock_until(until);
-        let cached = cached.filter(|_| Instant::now() < until);
+    /// chain check started. Each fetch gets the full `FETCH_TIMEOUT`, because other chains share
+    /// the result: a fetch that was cut short would keep an old CRL in use.
+    fn get(&self, url: &str, began: Instant, on_failure: RecentFailure) -> Loaded {
+        let deadline = began + CHAIN_TIMEOUT;
+        let list = self.fetch_state(url, began);
+        let cached = list.try_lock_until(deadline);
+        let cached = cached.filter(|_| Instant::now() < deadline);
         let mut cached = cached.ok_or(CrlError::ChainTimedOut)?;
 
-        let counts_a_while = cached.list.is_some() || on_failure == RecentFailure::Reuse;
+        let may_reuse = cached.list.is_some() || on_failure == RecentFailure::Reuse;
         // Another thread may have fetched the CRL meanwhile.
-        let is_answered = cached
-            .asked
-            .is_some_and(|asked| asked >= began || (counts_a_while && began - asked < FRESH));
-        if !is_answered {
-            match self.downloads.fetch(place, Instant::now() + TIMEOUT) {
+        let is_up_to_date = cached
+            .fetched_at
+            .is_some_and(|at| at >= began || (may_reuse && began - at < REFETCH_INTERVAL));
+        if !is_up_to_date {
+            match self.downloads.fetch(url, Instant::now() + FETCH_TIMEOUT) {
                 Ok(list) => cached.list = Some(list),
                 // The old CRL stays in use until it expires.
                 Err(e) => cached.error = Some(e),
             }
-            cached.asked = Some(Instant::now());
+            cached.fetched_at = Some(Instant::now());
         }
 
         // A fetch has ended by now, and has left a CRL or an error.
@@ -302,23 +319,25 @@ impl CrlCache {
         cached.list.clone().ok_or_else(error)
     }
 
-    fn place(&self, name: &str, now: Instant) -> Arc<Mutex<FetchState>> {
+    /// Returns the fetch state for a URL. Adds an entry if there is none, which may evict the least
+    /// recently used entry.
+    fn fetch_state(&self, name: &str, now: Instant) -> Arc<Mutex<FetchState>> {
         let mut all = self.cached.lock();
         if !all.contains_key(name) && all.len() >= LISTS_MAX {
-            let oldest = all.iter().min_by_key(|(_, place)| place.last_used);
+            let oldest = all.iter().min_by_key(|(_, point)| point.last_used);
             if let Some(oldest) = oldest.map(|(name, _)| name.clone()) {
                 all.remove(&oldest);
             }
         }
 
-        let place = all.entry_ref(name).or_insert_with(|| DistributionPoint {
+        let point = all.entry_ref(name).or_insert_with(|| DistributionPoint {
             last_used: now,
             list: Arc::new(Rank::AboveLeaves.mutex(FetchState::default())),
             last_valid: None,
             latest: None,
         });
-        place.last_used = now;
-        place.list.clone()
+        point.last_used = now;
+        point.list.clone()
     }
 }
 
@@ -335,8 +354,10 @@ fn is_listed(chain: &[X509], list: &Crl, now: i64) -> Result<bool, CrlError> {
     aws_lc::is_revoked(chain, list).map_err(CrlError::Rejected)
 }
 
-fn request(place: &str, condition: Option<&str>, until: Instant) -> Result<Response, CrlError> {
-    if let Some(path) = place.strip_prefix("file:") {
+/// Reads a `file:` or `http://` URL. `condition` comes from the previous response, and allows the
+/// result [`Response::Unchanged`].
+fn request(url: &str, condition: Option<&str>, deadline: Instant) -> Result<Response, CrlError> {
+    if let Some(path) = url.strip_prefix("file:") {
         let path = path.trim_prefix("//");
         // A device or a pipe could block the thread forever.
         if std::fs::metadata(path).is_ok_and(|about| !about.is_file()) {
@@ -344,8 +365,8 @@ fn request(place: &str, condition: Option<&str>, until: Instant) -> Result<Respo
         }
 
         read_file(path, condition, WallTime::now())
-    } else if let Some(rest) = place.strip_prefix("http://") {
-        http(rest, condition, until)
+    } else if let Some(rest) = url.strip_prefix("http://") {
+        http(rest, condition, deadline)
     } else {
         Err(CrlError::UnsupportedUrl)
     }
@@ -361,7 +382,7 @@ fn read_file(path: &str, known: Option<&str>, now: WallTime) -> Result<Response,
         return Ok(Response::Unchanged);
     }
 
-    let bytes = bounded(file)?;
+    let bytes = read_bounded(file)?;
     Ok(Response::Body { bytes, condition })
 }
 
@@ -376,7 +397,7 @@ fn file_tag(about: &Metadata, now: WallTime) -> Option<String> {
     is_settled.then(|| format!("{stamp:?}"))
 }
 
-/// Accepts DER and PEM.
+/// Parses a CRL in DER or PEM.
 fn parse(bytes: Vec<u8>) -> Loaded {
     let list = match bytes.first() {
         Some(0x30) => bytes,
@@ -391,7 +412,8 @@ fn parse(bytes: Vec<u8>) -> Loaded {
     Ok(Arc::new(Crl::parse(&list).ok_or(CrlError::Malformed)?))
 }
 
-fn bounded(from: impl Read) -> Result<Vec<u8>, CrlError> {
+/// Reads to the end, and fails beyond [`LIST_BYTES_MAX`].
+fn read_bounded(from: impl Read) -> Result<Vec<u8>, CrlError> {
     // A growing buffer would leave each thread of the pool with an allocator page for every size on
     // the way.
     let mut bytes = Vec::with_capacity(LIST_BYTES_MAX as usize + 1);
@@ -402,14 +424,14 @@ fn bounded(from: impl Read) -> Result<Vec<u8>, CrlError> {
 }
 
 /// Fetches `host[:port]/path`. As in Java, follows redirects only to HTTP URLs.
-fn http(rest: &str, condition: Option<&str>, until: Instant) -> Result<Response, CrlError> {
+fn http(rest: &str, condition: Option<&str>, deadline: Instant) -> Result<Response, CrlError> {
     let mut rest = rest.to_owned();
     for _ in 0..=REDIRECTS_MAX {
         let (authority, path) = match rest.find('/') {
             Some(at) => rest.split_at(at),
             None => (&*rest, "/"),
         };
-        let mut answer = exchange(authority, path, condition, until)?;
+        let mut answer = http_get(authority, path, condition, deadline)?;
 
         let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
         let mut head = httparse::Response::new(&mut headers);
@@ -430,7 +452,7 @@ fn http(rest: &str, condition: Option<&str>, until: Instant) -> Result<Response,
             }
             (304, _) if condition.is_some() => return Ok(Response::Unchanged),
             (301..=303 | 307 | 308, Some(to)) => {
-                moved(authority, path, &String::from_utf8_lossy(to.value))
+                resolve_redirect(authority, path, &String::from_utf8_lossy(to.value))
                     .ok_or(CrlError::InvalidRedirect)?
             }
             (status, _) => return Err(CrlError::HttpStatus(status)),
@@ -458,7 +480,7 @@ fn condition_for(headers: &[httparse::Header<'_>]) -> Option<String> {
 }
 
 /// Resolves a redirect target to `host[:port]/path`.
-fn moved(authority: &str, path: &str, to: &str) -> Option<String> {
+fn resolve_redirect(authority: &str, path: &str, to: &str) -> Option<String> {
     if !to.bytes().all(|byte| byte.is_ascii_graphic()) {
         return None;
     }
@@ -474,45 +496,48 @@ fn moved(authority: &str, path: &str, to: &str) -> Option<String> {
     Some(format!("{authority}{directory}{to}"))
 }
 
-/// Returns the whole response. Uses HTTP/1.0, so the connection closes after one response.
-fn exchange(
+/// Sends one GET request, and returns the whole response with the headers. Uses HTTP/1.0, so the
+/// connection closes after one response.
+fn http_get(
     authority: &str,
     path: &str,
     condition: Option<&str>,
-    until: Instant,
+    deadline: Instant,
 ) -> Result<Vec<u8>, CrlError> {
     let with_port = match authority.rsplit_once(':') {
         Some((_, port)) if port.parse::<u16>().is_ok() => authority.to_owned(),
         _ => format!("{authority}:80"),
     };
-    let mut stream = connect(&resolve(with_port, until)?, until)?;
+    let mut stream = connect(&resolve(with_port, deadline)?, deadline)?;
 
     let condition = condition.unwrap_or_default();
     let request =
         format!("GET {path} HTTP/1.0\r\nHost: {authority}\r\n{condition}Connection: close\r\n\r\n");
     stream.write_all(request.as_bytes())?;
-    bounded(stream)
+    read_bounded(stream)
 }
 
 /// Resolves a name on a separate thread, because the system resolver may block past the deadline.
-fn resolve(name: String, until: Instant) -> io::Result<Vec<SocketAddr>> {
-    let (tell, told) = mpsc::channel();
+fn resolve(name: String, deadline: Instant) -> io::Result<Vec<SocketAddr>> {
+    let (sender, receiver) = mpsc::channel();
     let look = move || {
         // The receiver may have timed out.
-        let _ = tell.send(name.to_socket_addrs().map(Vec::from_iter));
+        let _ = sender.send(name.to_socket_addrs().map(Vec::from_iter));
     };
     base::threads::spawn_named("crl-lookup", look)?;
-    told.recv_timeout(left_until(until)?)
+    receiver
+        .recv_timeout(time_left(deadline)?)
         .map_err(|_| io::ErrorKind::TimedOut)?
 }
 
-/// Tries the addresses sequentially, splitting the remaining time among them.
-fn connect(addresses: &[SocketAddr], until: Instant) -> Result<Timed, CrlError> {
+/// Connects to the first address that accepts. Tries the addresses in order, and splits the
+/// remaining time among them.
+fn connect(addresses: &[SocketAddr], deadline: Instant) -> Result<DeadlineStream, CrlError> {
     let mut failed = CrlError::NoAddress;
     for (n, address) in addresses.iter().enumerate() {
         let left = (addresses.len() - n) as u32;
-        match TcpStream::connect_timeout(address, left_until(until)? / left) {
-            Ok(stream) => return Ok(Timed { stream, until }),
+        match TcpStream::connect_timeout(address, time_left(deadline)? / left) {
+            Ok(stream) => return Ok(DeadlineStream { stream, deadline }),
             Err(e) => failed = e.into(),
         }
     }
@@ -520,23 +545,23 @@ fn connect(addresses: &[SocketAddr], until: Instant) -> Result<Timed, CrlError> 
 }
 
 /// A connection with a fixed deadline, however slowly the peer sends.
-struct Timed {
+struct DeadlineStream {
     stream: TcpStream,
-    until: Instant,
+    deadline: Instant,
 }
 
-impl Read for Timed {
+impl Read for DeadlineStream {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         self.stream
-            .set_read_timeout(Some(left_until(self.until)?))?;
+            .set_read_timeout(Some(time_left(self.deadline)?))?;
         self.stream.read(out)
     }
 }
 
-impl Write for Timed {
+impl Write for DeadlineStream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.stream
-            .set_write_timeout(Some(left_until(self.until)?))?;
+            .set_write_timeout(Some(time_left(self.deadline)?))?;
         self.stream.write(bytes)
     }
 
@@ -545,8 +570,9 @@ impl Write for Timed {
     }
 }
 
-fn left_until(until: Instant) -> io::Result<Duration> {
-    let left = until.saturating_duration_since(Instant::now());
+/// The time until a deadline. Fails if less than a millisecond is left.
+fn time_left(deadline: Instant) -> io::Result<Duration> {
+    let left = deadline.saturating_duration_since(Instant::now());
     if left < Duration::from_millis(1) {
         Err(io::ErrorKind::TimedOut.into())
     } else {
@@ -590,7 +616,7 @@ mod tests {
         // The second certificate names a CRL, but is not in the chain of the first.
         let shown = [certificate("chains/direct"), certificate("bob")];
         let named = Certificate::parse(&shown[1]).unwrap().extensions;
-        assert_eq!(named.revocation_lists.len(), 1);
+        assert_eq!(named.crl_urls.len(), 1);
         let lists = CrlCache::default();
         let told = lists.check(&shown, &trust).unwrap_err().to_string();
         assert!(told.ends_with("it has no CRL distribution point"), "{told}");
@@ -604,9 +630,9 @@ mod tests {
         let judge = |root: Option<&str>| {
             let lists = CrlCache::default();
             let below = [("stolen", "stolen"), ("before", "before")];
-            for (place, file) in below.into_iter().chain(root.map(|file| ("revoking", file))) {
+            for (url, file) in below.into_iter().chain(root.map(|file| ("revoking", file))) {
                 let list = crl(file);
-                let cached = lists.place(&format!("test:{place}"), Instant::now());
+                let cached = lists.fetch_state(&format!("test:{url}"), Instant::now());
                 cached.lock().list = Some(list);
             }
             lists.check(&certificates("chains/by-stolen.pem"), &trust)
@@ -621,7 +647,10 @@ mod tests {
         let trust = trusting(&["revoking"]);
         let lists = CrlCache::default();
         let list = crl("revoking");
-        lists.place("test:revoking", Instant::now()).lock().list = Some(list);
+        lists
+            .fetch_state("test:revoking", Instant::now())
+            .lock()
+            .list = Some(list);
         let told = lists.check(&certificates("chains/by-stolen.pem"), &trust);
         assert_eq!(told, Err(PeerError::Revoked));
         assert_eq!(lists.cached.lock().len(), 1);
@@ -631,12 +660,12 @@ mod tests {
     fn timed_out_check_does_not_mark_an_old_crl_fresh() {
         let lists = CrlCache::default();
         let began = Instant::now() - CHAIN_TIMEOUT;
-        let asked = Some(began - FRESH);
-        let cached = lists.place("test:root", began);
-        cached.lock().asked = asked;
+        let asked = Some(began - REFETCH_INTERVAL);
+        let cached = lists.fetch_state("test:root", began);
+        cached.lock().fetched_at = asked;
         cached.lock().list = Some(crl("none"));
         assert!(lists.get("test:root", began, RecentFailure::Retry).is_err());
-        assert_eq!(cached.lock().asked, asked);
+        assert_eq!(cached.lock().fetched_at, asked);
     }
 
     /// Checks a certificate, with `files` as the CRLs at the distribution points `first`, `mirror`
@@ -644,9 +673,9 @@ mod tests {
     fn judged(name: &str, files: &[&str]) -> Result<(), PeerError> {
         let trust = trusting(&["listing"]);
         let lists = CrlCache::default();
-        for (place, file) in ["first", "mirror", "below"].into_iter().zip(files) {
+        for (url, file) in ["first", "mirror", "below"].into_iter().zip(files) {
             let list = crl(file);
-            let cached = lists.place(&format!("test:{place}"), Instant::now());
+            let cached = lists.fetch_state(&format!("test:{url}"), Instant::now());
             cached.lock().list = Some(list);
         }
         lists.check(&certificates(&format!("chains/{name}.pem")), &trust)
@@ -687,13 +716,13 @@ mod tests {
         let whole = std::fs::read(data("chains/none.crl")).unwrap();
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, &whole[..whole.len() / 2]).unwrap();
-        let place = format!("file://{}", file.path().display());
+        let url = format!("file://{}", file.path().display());
         let lists = CrlCache::default();
         let began = Instant::now();
         let cached = crl("none");
-        lists.place(&place, began).lock().list = Some(cached.clone());
+        lists.fetch_state(&url, began).lock().list = Some(cached.clone());
         assert!(Arc::ptr_eq(
-            &lists.get(&place, began, RecentFailure::Retry).unwrap(),
+            &lists.get(&url, began, RecentFailure::Retry).unwrap(),
             &cached
         ));
     }
@@ -704,7 +733,7 @@ mod tests {
         let lists = CrlCache::default();
         let judged = |name: &str, file: &str| {
             let list = crl(file);
-            lists.place("test:first", Instant::now()).lock().list = Some(list);
+            lists.fetch_state("test:first", Instant::now()).lock().list = Some(list);
             lists.check(&certificates(&format!("chains/{name}.pem")), &trust)
         };
         assert_eq!(judged("listed", "none"), Ok(()));
@@ -722,9 +751,9 @@ mod tests {
         // The CRLs arrive in this order. Only `revoking` lists the certificate.
         let told = |order: &[&Arc<Crl>], revoking: &Crl| {
             let lists = CrlCache::default();
-            lists.place("test:root", Instant::now());
+            lists.fetch_state("test:root", Instant::now());
             let ask = |list: &Arc<Crl>| {
-                lists.ask("test:root", list.clone(), |list| {
+                lists.consult_crls("test:root", list.clone(), |list| {
                     Ok(std::ptr::eq(list, revoking))
                 })
             };
@@ -738,14 +767,14 @@ mod tests {
         assert_eq!(told(&[&old, &new, &old], &old), [true, false, true]);
     }
 
-    /// Fetches `/a/b` from a host that redirects to each of `places` in turn, and then sends a CRL.
+    /// Fetches `/a/b` from a host that redirects to each of `urls` in turn, and then sends a CRL.
     /// Returns the requested paths.
-    fn redirected(places: &[&str]) -> Result<Vec<String>, CrlError> {
+    fn redirected(urls: &[&str]) -> Result<Vec<String>, CrlError> {
         let host = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = host.local_addr().unwrap().to_string();
-        let moved = places.iter().map(|place| {
-            let place = place.replace("HOST", &address);
-            format!("HTTP/1.1 302 Found\r\nlocation: {place}\r\n\r\n").into_bytes()
+        let moved = urls.iter().map(|url| {
+            let url = url.replace("HOST", &address);
+            format!("HTTP/1.1 302 Found\r\nlocation: {url}\r\n\r\n").into_bytes()
         });
         let list = std::fs::read(data("chains/none.crl")).unwrap();
         let answers = Vec::from_iter(moved.chain([[b"HTTP/1.1 200 OK\r\n\r\n", &*list].concat()]));
@@ -761,8 +790,8 @@ mod tests {
             }
             paths
         });
-        let until = Instant::now() + Duration::from_hours(1);
-        if let Err(why) = Downloads::default().fetch(&format!("http://{address}/a/b"), until) {
+        let deadline = Instant::now() + Duration::from_hours(1);
+        if let Err(why) = Downloads::default().fetch(&format!("http://{address}/a/b"), deadline) {
             // Stops the host's thread.
             drop(TcpStream::connect(&address));
             return Err(why);
@@ -789,18 +818,15 @@ mod tests {
 
     #[test]
     fn java_style_file_url_is_accepted() {
-        let place = format!("file:{}", data("chains/none.crl").display());
-        assert_eq!(
-            Downloads::default().fetch(&place, Instant::now()).err(),
-            None
-        );
+        let url = format!("file:{}", data("chains/none.crl").display());
+        assert_eq!(Downloads::default().fetch(&url, Instant::now()).err(), None);
     }
 
     #[test]
     fn reopened_cache_shares_an_unchanged_crl_but_must_fetch_it() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let place = format!("file:{}", file.path().display());
-        let get = |cache: &CrlCache| cache.get(&place, Instant::now(), RecentFailure::Retry);
+        let url = format!("file:{}", file.path().display());
+        let get = |cache: &CrlCache| cache.get(&url, Instant::now(), RecentFailure::Retry);
         std::fs::copy(data("chains/none.crl"), &file).unwrap();
         let running = CrlCache::default();
         let first = get(&running).unwrap();
@@ -819,8 +845,8 @@ mod tests {
             std::thread::sleep(TIMESTAMP_STEP);
         }
 
-        let place = format!("file:{}", path.display());
-        let fetch = |cache: &CrlCache| cache.downloads.fetch(&place, Instant::now()).unwrap();
+        let url = format!("file:{}", path.display());
+        let fetch = |cache: &CrlCache| cache.downloads.fetch(&url, Instant::now()).unwrap();
         let running = CrlCache::default();
         let first = fetch(&running);
 
@@ -866,7 +892,7 @@ mod tests {
         use base64::prelude::{BASE64_STANDARD, Engine};
         let encoded = BASE64_STANDARD.encode(std::fs::read(data("chains/none.crl")).unwrap());
         let file = tempfile::NamedTempFile::new().unwrap();
-        let place = format!("file:{}", file.path().display());
+        let url = format!("file:{}", file.path().display());
         for (label, error) in [
             ("X509 CRL", None),
             ("CERTIFICATE", Some(CrlError::Malformed)),
@@ -874,7 +900,7 @@ mod tests {
             let text = format!("-----BEGIN {label}-----\n{encoded}\n-----END {label}-----\n");
             std::fs::write(&file, text).unwrap();
             assert_eq!(
-                Downloads::default().fetch(&place, Instant::now()).err(),
+                Downloads::default().fetch(&url, Instant::now()).err(),
                 error
             );
         }
@@ -883,11 +909,11 @@ mod tests {
     #[test]
     fn fetch_is_attempted_after_an_earlier_timeout() {
         let host = TcpListener::bind("127.0.0.1:0").unwrap();
-        let place = format!("http://{}/", host.local_addr().unwrap());
-        let began = Instant::now() - TIMEOUT;
+        let url = format!("http://{}/", host.local_addr().unwrap());
+        let began = Instant::now() - FETCH_TIMEOUT;
         assert!(
             CrlCache::default()
-                .get(&place, began, RecentFailure::Retry)
+                .get(&url, began, RecentFailure::Retry)
                 .is_err()
         );
         host.set_nonblocking(true).unwrap();
@@ -896,16 +922,16 @@ mod tests {
 
     #[test]
     fn failed_host_is_retried_only_without_a_working_mirror() {
-        let is_asked_again = |places: &[&str]| {
+        let is_asked_again = |urls: &[&str]| {
             let lists = CrlCache::default();
             let began = Instant::now();
-            let asked = Some(Instant::now() - FRESH / 2);
-            let failed = lists.place("test:failed", began);
-            failed.lock().asked = asked;
-            lists.place("test:mirror", began).lock().list = Some(crl("none"));
-            let judged = lists.judge(places, began, |_| Ok(false));
-            assert_eq!(judged.is_ok(), places.contains(&"test:mirror"));
-            failed.lock().asked != asked
+            let asked = Some(Instant::now() - REFETCH_INTERVAL / 2);
+            let failed = lists.fetch_state("test:failed", began);
+            failed.lock().fetched_at = asked;
+            lists.fetch_state("test:mirror", began).lock().list = Some(crl("none"));
+            let judged = lists.check_certificate(urls, began, |_| Ok(false));
+            assert_eq!(judged.is_ok(), urls.contains(&"test:mirror"));
+            failed.lock().fetched_at != asked
         };
         assert!(!is_asked_again(&["test:failed", "test:mirror"]));
         assert!(is_asked_again(&["test:failed"]));
@@ -913,8 +939,8 @@ mod tests {
 
     #[test]
     fn error_names_each_distribution_point_with_its_reason() {
-        let places = ["ldap://a", "file:///dev/null"];
-        let checked = CrlCache::default().judge(&places, Instant::now(), |_| Ok(false));
+        let urls = ["ldap://a", "file:///dev/null"];
+        let checked = CrlCache::default().check_certificate(&urls, Instant::now(), |_| Ok(false));
         assert_eq!(
             checked.unwrap_err().to_string(),
             "the certificate's revocation status is not known: ldap://a: only http and file URLs \
@@ -932,8 +958,8 @@ mod tests {
     fn crl_cache_is_a_bounded_lru() {
         let lists = CrlCache::default();
         for n in 0..LISTS_MAX * 2 {
-            lists.place(&n.to_string(), Instant::now());
-            lists.place("often", Instant::now());
+            lists.fetch_state(&n.to_string(), Instant::now());
+            lists.fetch_state("often", Instant::now());
         }
         let cached = lists.cached.lock();
         assert_eq!(cached.len(), LISTS_MAX);
@@ -948,9 +974,9 @@ mod tests {
             .unwrap()
             .local_addr()
             .unwrap();
-        let until = Instant::now() + TIMEOUT;
-        assert!(connect(&[closed, open], until).is_ok());
-        assert!(connect(&[closed], until).is_err());
+        let deadline = Instant::now() + FETCH_TIMEOUT;
+        assert!(connect(&[closed, open], deadline).is_ok());
+        assert!(connect(&[closed], deadline).is_err());
         // The peer accepts the connection, but sends nothing.
         let mut silent = connect(&[open], Instant::now() + Duration::from_millis(50)).unwrap();
         let error = silent.read(&mut [0]).unwrap_err();

@@ -36,6 +36,8 @@ pub fn free_read_buffer() {
     RECORDS.set(Vec::new());
 }
 
+/// The TLS state of one connection. Does not own the socket: each method that does I/O takes a
+/// non-blocking socket as an argument.
 pub struct Session {
     state: Mutex<TlsState>,
 }
@@ -52,10 +54,12 @@ struct TlsState {
     overhead: usize,
     /// Bytes received during the handshake.
     handshake_bytes: usize,
-    /// Set if each message ends its record.
+    /// The position in the outgoing messages, if each message must end a record: see
+    /// [`Session::with_record_per_message`].
     framing: Option<Framing>,
 }
 
+/// Whether the connection has a rustls configuration yet.
 enum Phase {
     /// A server waits for the client's hello, from which it chooses its configuration.
     Accepting(Acceptor, Arc<ServerConfigs>),
@@ -66,7 +70,7 @@ enum Phase {
 /// The position in a stream of messages, each of which begins with its length in four bytes.
 #[derive(Clone, Default)]
 struct Framing {
-    /// As much of the current message's length as has passed.
+    /// The current message's length, as far as the four bytes of that length have passed.
     length: usize,
     /// The bytes of the current message that have passed, including those of the length.
     passed: usize,
@@ -81,11 +85,13 @@ pub enum Handshake {
 }
 
 impl Session {
+    /// Creates the session of an inbound connection.
     pub fn server(configs: Arc<ServerConfigs>) -> Session {
         Session::new(Phase::Accepting(Acceptor::default(), configs))
     }
 
-    /// `name` is sent as SNI if it is a host name. The caller must verify the certificate's host.
+    /// Creates the session of an outbound connection. `name` is sent as SNI if it is a host name.
+    /// The caller must verify the certificate's host.
     pub fn client(config: Arc<ClientConfig>, name: ServerName<'static>) -> io::Result<Session> {
         let connection = ClientConnection::new(config, name).map_err(io::Error::other)?;
         Ok(Session::new(Phase::configured(connection.into())))
@@ -113,11 +119,11 @@ impl Session {
     }
 
     /// Continues the handshake as far as the socket allows.
-    pub fn handshake(&self, raw: &mut (impl Read + Write)) -> io::Result<Handshake> {
+    pub fn handshake(&self, socket: &mut (impl Read + Write)) -> io::Result<Handshake> {
         let state = &mut *self.state.lock();
         loop {
             if let Phase::Configured(connection) = &mut state.phase {
-                if !send_records(connection, raw)? {
+                if !send_records(connection, socket)? {
                     return Ok(Handshake::Writable);
                 }
                 if !connection.is_handshaking() {
@@ -129,11 +135,11 @@ impl Session {
                 let why = "the TLS handshake is too long";
                 return Err(io::Error::new(io::ErrorKind::InvalidData, why));
             }
-            match state.phase.read_tls(raw) {
+            match state.phase.read_tls(socket) {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Ok(n) => {
                     state.handshake_bytes += n;
-                    state.phase.process(raw)?;
+                    state.phase.process(socket)?;
                 }
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(Handshake::Readable),
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
@@ -144,12 +150,12 @@ impl Session {
 
     /// Reads plaintext. Returns 0 at EOF, and `WouldBlock` if the socket is drained. After
     /// `Interrupted` the caller must yield to its other connections before reading on.
-    pub fn read(&self, raw: &mut (impl Read + Write), out: &mut [u8]) -> io::Result<usize> {
+    pub fn read(&self, socket: &mut (impl Read + Write), out: &mut [u8]) -> io::Result<usize> {
         RECORDS.with_borrow_mut(|records| {
             records.resize(READ_BYTES, 0);
             loop {
                 let mut state = self.state.lock();
-                if let Some(done) = state.take_plain(raw, &[], out)? {
+                if let Some(done) = state.decrypt(socket, &[], out)? {
                     return Ok(done);
                 }
 
@@ -160,14 +166,14 @@ impl Session {
 
                 // Only one thread reads, so reading the socket needs no lock.
                 drop(state);
-                let n = match raw.read(records) {
+                let n = match socket.read(records) {
                     Ok(0) => return Ok(0),
                     Ok(n) => n,
                     Err(e) if e.kind() == io::ErrorKind::Interrupted => continue,
                     Err(e) => return Err(e),
                 };
 
-                if let Some(done) = self.state.lock().take_plain(raw, &records[..n], out)? {
+                if let Some(done) = self.state.lock().decrypt(socket, &records[..n], out)? {
                     return Ok(done);
                 }
             }
@@ -175,24 +181,24 @@ impl Session {
     }
 
     /// Reads buffered data that did not fit into an earlier read. `None` if there is none.
-    pub fn read_ahead(&self, raw: &mut impl Write, out: &mut [u8]) -> io::Result<Option<usize>> {
-        self.state.lock().take_plain(raw, &[], out)
+    pub fn read_ahead(&self, socket: &mut impl Write, out: &mut [u8]) -> io::Result<Option<usize>> {
+        self.state.lock().decrypt(socket, &[], out)
     }
 
-    /// Returns how many bytes were sent. After `WouldBlock` the caller has to pass the same bytes
-    /// again first.
-    pub fn try_write(&self, raw: &mut impl Write, plain: &[u8]) -> io::Result<usize> {
-        self.try_write_vectored(raw, &[IoSlice::new(plain)])
+    /// Encrypts and sends plaintext, and returns how many bytes of `plain` were sent. After
+    /// `WouldBlock` the caller has to pass the same bytes again first.
+    pub fn try_write(&self, socket: &mut impl Write, plain: &[u8]) -> io::Result<usize> {
+        self.try_write_vectored(socket, &[IoSlice::new(plain)])
     }
 
     /// Like [`Session::try_write`], for the concatenation of `plain`.
     pub fn try_write_vectored(
         &self,
-        raw: &mut impl Write,
+        socket: &mut impl Write,
         plain: &[IoSlice<'_>],
     ) -> io::Result<usize> {
         let mut state = self.state.lock();
-        if !send_records(state.phase.connection()?, raw)? {
+        if !send_records(state.phase.connection()?, socket)? {
             return Err(io::ErrorKind::WouldBlock.into());
         }
 
@@ -205,7 +211,7 @@ impl Session {
         }
 
         let taken = state.encrypt(plain)?;
-        if send_records(state.phase.connection()?, raw)? {
+        if send_records(state.phase.connection()?, socket)? {
             return Ok(taken);
         }
 
@@ -214,10 +220,10 @@ impl Session {
     }
 
     /// Sends close_notify, unless the socket is full.
-    pub fn end(&self, raw: &mut impl Write) {
+    pub fn end(&self, socket: &mut impl Write) {
         if let Ok(connection) = self.state.lock().phase.connection() {
             connection.send_close_notify();
-            let _ = send_records(connection, raw);
+            let _ = send_records(connection, socket);
         }
     }
 
@@ -260,15 +266,15 @@ impl Phase {
         }
     }
 
-    fn read_tls(&mut self, raw: &mut impl Read) -> io::Result<usize> {
+    fn read_tls(&mut self, socket: &mut impl Read) -> io::Result<usize> {
         match self {
-            Phase::Accepting(acceptor, _) => acceptor.read_tls(raw),
-            Phase::Configured(connection) => connection.read_tls(raw),
+            Phase::Accepting(acceptor, _) => acceptor.read_tls(socket),
+            Phase::Configured(connection) => connection.read_tls(socket),
         }
     }
 
     /// Processes the records that have been read. A complete hello ends the phase `Accepting`.
-    fn process(&mut self, raw: &mut impl Write) -> io::Result<()> {
+    fn process(&mut self, socket: &mut impl Write) -> io::Result<()> {
         if let Phase::Accepting(acceptor, configs) = self {
             let accepted = acceptor.accept().and_then(|accepted| {
                 let connect = |accepted: Accepted| {
@@ -282,18 +288,18 @@ impl Phase {
                 Ok(None) => return Ok(()),
                 Ok(Some(connection)) => *self = Phase::configured(connection.into()),
                 Err((error, mut alert)) => {
-                    let _ = alert.write_all(raw);
+                    let _ = alert.write_all(socket);
                     return Err(io::Error::new(io::ErrorKind::InvalidData, error));
                 }
             }
         }
-        process(self.connection()?, raw)
+        process(self.connection()?, socket)
     }
 }
 
 impl TlsState {
-    /// Returns how many bytes were encrypted. The connection's buffer limit caps that at
-    /// `WRITE_BYTES`.
+    /// Encrypts plaintext into the connection's send buffer, and returns how many bytes were taken.
+    /// The buffer's limit caps that at `WRITE_BYTES`.
     fn encrypt(&mut self, plain: &[IoSlice<'_>]) -> io::Result<usize> {
         let mut writer = self.phase.connection()?.writer();
         let Some(framing) = &mut self.framing else {
@@ -317,9 +323,9 @@ impl TlsState {
 
     /// Decrypts these records and returns how many bytes are in `out`; `None` if more records are
     /// needed.
-    fn take_plain(
+    fn decrypt(
         &mut self,
-        raw: &mut impl Write,
+        socket: &mut impl Write,
         records: &[u8],
         out: &mut [u8],
     ) -> io::Result<Option<usize>> {
@@ -355,7 +361,7 @@ impl TlsState {
                 break;
             }
             connection.read_tls(&mut records)?;
-            process(connection, raw)?;
+            process(connection, socket)?;
         }
 
         self.ahead.extend_from_slice(records);
@@ -383,20 +389,21 @@ impl Framing {
     }
 }
 
-fn process(connection: &mut Connection, raw: &mut impl Write) -> io::Result<()> {
+/// Processes the records that have been read, and sends whatever rustls responds.
+fn process(connection: &mut Connection, socket: &mut impl Write) -> io::Result<()> {
     let processed = connection.process_new_packets();
     // Send the alert after an error, or a protocol response. Whatever does not fit goes out with
     // the next write.
-    let _ = send_records(connection, raw);
+    let _ = send_records(connection, socket);
     processed
         .map(|_| ())
         .map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))
 }
 
-/// Returns whether all records were sent.
-fn send_records(connection: &mut Connection, raw: &mut impl Write) -> io::Result<bool> {
+/// Writes the buffered records until the socket is full. Returns whether all records were sent.
+fn send_records(connection: &mut Connection, socket: &mut impl Write) -> io::Result<bool> {
     while connection.wants_write() {
-        match connection.write_tls(raw) {
+        match connection.write_tls(socket) {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
             Ok(_) => {}
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(false),

@@ -5,25 +5,27 @@ use std::sync::Arc;
 use base::locks::RwLock;
 use rustls::server::{ServerSessionMemoryCache, StoresServerSessions};
 
-/// At the limit, the oldest session is evicted.
+/// How many sessions are cached. At the limit, the oldest session is evicted.
 const SESSIONS_MAX: usize = 256;
 
+/// A wrapper around rustls's session cache that can also be cleared.
 #[derive(Debug)]
-pub(super) struct Resumable(RwLock<Arc<ServerSessionMemoryCache>>);
+pub(super) struct SessionCache(RwLock<Arc<ServerSessionMemoryCache>>);
 
-impl Default for Resumable {
-    fn default() -> Resumable {
-        Resumable(RwLock::new(ServerSessionMemoryCache::new(SESSIONS_MAX)))
+impl Default for SessionCache {
+    fn default() -> SessionCache {
+        SessionCache(RwLock::new(ServerSessionMemoryCache::new(SESSIONS_MAX)))
     }
 }
 
-impl Resumable {
-    pub(crate) fn forget_all(&self) {
+impl SessionCache {
+    /// Removes all sessions, so that every client's next handshake is a full one.
+    pub(crate) fn clear(&self) {
         *self.0.write() = ServerSessionMemoryCache::new(SESSIONS_MAX);
     }
 }
 
-impl StoresServerSessions for Resumable {
+impl StoresServerSessions for SessionCache {
     fn put(&self, key: Vec<u8>, value: Vec<u8>) -> bool {
         self.0.read().put(key, value)
     }

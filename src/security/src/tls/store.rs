@@ -16,7 +16,7 @@ use super::error::join_errors;
 use super::x509::Certificate;
 use super::{JksError, PemError, Pkcs12Error, jks, pem, pkcs12};
 
-/// A larger file cannot be a key store.
+/// Size limit for a store or a password file. A larger file cannot be a key store.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// A key store or a trust store that cannot be used: which setting, which file, and why.
@@ -136,6 +136,7 @@ pub(crate) fn read_trusted(
     }
 }
 
+/// Reads and parses a store, together with the separate key file if there is one.
 fn read(store: &TlsStore) -> Result<Contents, StoreError> {
     let password = password(store)?;
     let mut file = read_file(&store.path).map_err(|reason| error(store, reason))?;
@@ -164,6 +165,7 @@ fn read(store: &TlsStore) -> Result<Contents, StoreError> {
     contents.map_err(|reason| error(store, reason))
 }
 
+/// The store's password: from the password file if one is set, and otherwise from the settings.
 fn password(store: &TlsStore) -> Result<String, StoreError> {
     let Some(path) = &store.password_path else {
         return Ok(store.password.reveal().to_owned());
@@ -198,6 +200,7 @@ fn read_file(path: &Path) -> Result<Vec<u8>, StoreProblem> {
     Ok(bytes)
 }
 
+/// Builds an error that names the store's file and the setting `location`.
 pub(super) fn error(store: &TlsStore, reason: StoreProblem) -> StoreError {
     StoreError {
         key: format!("{}.location", store.key),

@@ -28,16 +28,19 @@ const CERTIFICATES_MAX: usize = 10;
 /// certificate without them.
 const HINT_BYTES_MAX: usize = 32 << 10;
 
+/// The certificates of a trust store, prepared for verifying the chains of peers.
 #[derive(Debug)]
 pub(crate) struct Trust {
     /// The subject and the key of each certificate in the store.
     stored: Vec<(Vec<u8>, Vec<u8>)>,
     /// The certificates in the store that may issue others.
     anchors: Vec<X509>,
+    /// The subjects that a server sends to clients, so that they can choose a certificate.
     hints: Vec<DistinguishedName>,
-    known: WebPkiSupportedAlgorithms,
+    signature_algorithms: WebPkiSupportedAlgorithms,
 }
 
+/// The side of a connection for which a certificate is presented.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Purpose {
     Client,
@@ -54,7 +57,7 @@ struct TooManyCertificates {
 impl Trust {
     pub(crate) fn new(
         certificates: Vec<CertificateDer<'static>>,
-        known: WebPkiSupportedAlgorithms,
+        signature_algorithms: WebPkiSupportedAlgorithms,
     ) -> Result<Trust, StoreProblem> {
         let mut stored = Vec::new();
         let mut anchors = Vec::new();
@@ -75,7 +78,7 @@ impl Trust {
             stored,
             anchors,
             hints,
-            known,
+            signature_algorithms,
         })
     }
 
@@ -89,36 +92,44 @@ impl Trust {
     /// Verifies the certificates that a peer sent, and returns the chain from the leaf to the trust
     /// anchor. The chain is empty if the leaf itself is in the store.
     pub(crate) fn chain(&self, shown: &[CertificateDer<'_>]) -> Result<Vec<X509>, Error> {
-        let (own, others) = shown.split_first().ok_or(Error::NoCertificatesPresented)?;
-        if self.is_in_store(&parse(own)?) {
+        let (leaf, others) = shown.split_first().ok_or(Error::NoCertificatesPresented)?;
+        if self.is_in_store(&parse(leaf)?) {
             return Ok(Vec::new());
         }
-        Ok(self.verify(own, others, UnixTime::now())?)
+        Ok(self.verify(leaf, others, UnixTime::now())?)
     }
 
+    /// Fails unless a peer's certificate is trusted. A `leaf` that is in the store always is. Any
+    /// other must allow this purpose, and must chain to a CA in the store, by way of `others` if
+    /// necessary.
     pub(super) fn check(
         &self,
-        own: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
         purpose: Purpose,
         now: UnixTime,
     ) -> Result<(), Error> {
-        let certificate = parse(own)?;
+        let certificate = parse(leaf)?;
         if self.is_in_store(&certificate) {
             return Ok(());
         }
 
         check_purpose(&certificate, purpose)?;
-        self.verify(own, others, now)?;
+        self.verify(leaf, others, now)?;
         Ok(())
     }
 
-    /// Whether the store is meant to accept `own`, the certificate of its owner. Members that
-    /// exchange their certificates, and use no CA, may each store only those of the others.
-    pub(super) fn should_accept(&self, own: &CertificateDer<'_>) -> bool {
-        parse(own).is_ok_and(|own| {
-            let is_self_issued = own.issuer == own.subject.der;
-            let has_issuer = self.stored.iter().any(|(subject, _)| subject == own.issuer);
+    /// Whether the store is meant to accept `leaf`, the certificate of the store's own server. That
+    /// is so unless the certificate is self-issued, or the store has neither a CA nor the
+    /// certificate's issuer. For example, members that exchange their certificates, and use no CA,
+    /// may each store only those of the others.
+    pub(super) fn is_meant_to_accept(&self, leaf: &CertificateDer<'_>) -> bool {
+        parse(leaf).is_ok_and(|leaf| {
+            let is_self_issued = leaf.issuer == leaf.subject.der;
+            let has_issuer = self
+                .stored
+                .iter()
+                .any(|(subject, _)| subject == leaf.issuer);
             !is_self_issued && (has_issuer || !self.anchors.is_empty())
         })
     }
@@ -130,9 +141,10 @@ impl Trust {
         stored.any(|(subject, key)| subject == certificate.subject.der && key == certificate.key)
     }
 
+    /// Builds and verifies a chain from `leaf` to any of the anchors, and returns that chain.
     fn verify(
         &self,
-        own: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<Vec<X509>, CertificateError> {
@@ -145,7 +157,7 @@ impl Trust {
             return Err(CertificateError::Other(OtherError(Arc::new(why))));
         }
 
-        let leaf = X509::parse_leaf(own).ok_or(VerifyError::Malformed)?;
+        let leaf = X509::parse_leaf(leaf).ok_or(VerifyError::Malformed)?;
         let others: Vec<X509> = others.iter().filter_map(|der| X509::parse(der)).collect();
 
         // AWS-LC tries only one issuer of a name, but a store has two while a CA's key is being
@@ -169,9 +181,11 @@ impl Trust {
     }
 }
 
-/// `anchor`, then those of `others` whose issuer names lead to `anchor`, the nearest first. AWS-LC
-/// takes the first issuer that fits and never backtracks, so a CA's cross-certificate from another
-/// root would end the search.
+/// Lists the possible issuers in a chain that ends at `anchor`: first `anchor`, then those of
+/// `others` whose issuer names lead to `anchor`, the nearest first.
+///
+/// The other certificates are left out, because AWS-LC takes the first issuer that fits and never
+/// backtracks. A CA's cross-certificate from another root would end the search.
 fn issuers_below(anchor: &X509, others: &[X509]) -> Vec<X509> {
     let mut found = vec![anchor.clone()];
     let mut rest = others.to_vec();
@@ -225,12 +239,12 @@ fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<Certificate<'a>, Cer
 #[derive(Debug)]
 pub(crate) struct ClientVerifier {
     pub trust: Arc<Trust>,
-    pub wanted: ClientAuth,
+    pub client_auth: ClientAuth,
 }
 
 impl ClientCertVerifier for ClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
-        self.wanted == ClientAuth::Need
+        self.client_auth == ClientAuth::Need
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
@@ -267,7 +281,7 @@ impl ClientCertVerifier for ClientVerifier {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.trust.known.supported_schemes()
+        self.trust.signature_algorithms.supported_schemes()
     }
 }
 
@@ -294,7 +308,7 @@ impl ServerCertVerifier for Trust {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let (kind, key) = split_key(parse(cert)?.key).ok_or(CertificateError::BadEncoding)?;
-        let mut schemes = self.known.mapping.iter();
+        let mut schemes = self.signature_algorithms.mapping.iter();
         let (_, algorithms) = schemes
             .find(|(scheme, _)| *scheme == signed.scheme)
             .ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
@@ -315,11 +329,16 @@ impl ServerCertVerifier for Trust {
         cert: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature_with_raw_key(message, &parse(cert)?.key.into(), signed, &self.known)
+        verify_tls13_signature_with_raw_key(
+            message,
+            &parse(cert)?.key.into(),
+            signed,
+            &self.signature_algorithms,
+        )
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.known.supported_schemes()
+        self.signature_algorithms.supported_schemes()
     }
 }
 
@@ -340,8 +359,8 @@ mod tests {
         store: &[&str],
         shown: &[CertificateDer<'static>],
     ) -> Result<usize, CertificateError> {
-        let (own, others) = shown.split_first().unwrap();
-        let chain = trusting(store).verify(own, others, UnixTime::now())?;
+        let (leaf, others) = shown.split_first().unwrap();
+        let chain = trusting(store).verify(leaf, others, UnixTime::now())?;
         Ok(chain.len() - 1)
     }
 
@@ -459,8 +478,8 @@ mod tests {
     #[test]
     fn certificate_purpose_is_enforced() {
         let may = |name: &str, purpose| {
-            let own = shown(name).remove(0);
-            check_purpose(&parse(&own).unwrap(), purpose).is_ok()
+            let leaf = shown(name).remove(0);
+            check_purpose(&parse(&leaf).unwrap(), purpose).is_ok()
         };
         for (name, client, server) in [
             ("direct", true, true),

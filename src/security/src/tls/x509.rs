@@ -14,14 +14,15 @@ use super::der::{
 const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
 
+/// The fields of a certificate that this crate uses. Borrows from the encoded certificate.
 #[derive(Clone, Debug)]
 pub(crate) struct Certificate<'a> {
     pub subject: Name<'a>,
     /// The issuer's name, in DER.
     pub issuer: &'a [u8],
-    /// In Unix seconds.
+    /// The validity period, in Unix seconds.
     pub validity: RangeInclusive<i64>,
-    /// A SubjectPublicKeyInfo.
+    /// The public key, as an encoded SubjectPublicKeyInfo.
     pub key: &'a [u8],
     pub extensions: Extensions<'a>,
 }
@@ -40,10 +41,11 @@ pub(crate) struct Extensions<'a> {
     pub permitted: Vec<GeneralName<'a>>,
     pub excluded: Vec<GeneralName<'a>>,
     /// URLs of the CRL distribution points.
-    pub revocation_lists: Vec<&'a str>,
+    pub crl_urls: Vec<&'a str>,
 }
 
-/// The tag identifies the type of name.
+/// An alternative name, or the base of a name constraint. The tag gives the type of name, such as
+/// [`DNS`] or [`ADDRESS`].
 pub(crate) type GeneralName<'a> = Element<'a>;
 
 pub(crate) const DNS: u8 = plain_field(2);
@@ -58,6 +60,7 @@ pub(crate) struct Name<'a> {
     pub parts: Vec<Vec<Attribute<'a>>>,
 }
 
+/// One attribute of a distinguished name, such as `CN=alice`.
 #[derive(Clone, Debug)]
 pub(crate) struct Attribute<'a> {
     /// An object identifier, in dotted notation.
@@ -93,6 +96,7 @@ impl<'a> Certificate<'a> {
     }
 }
 
+/// Converts a UTCTime or a GeneralizedTime to Unix seconds.
 fn time(element: Element<'_>) -> Option<i64> {
     match element.tag {
         // The year has two digits and is from 1950 to 2049.
@@ -120,6 +124,8 @@ impl<'a> Extensions<'a> {
         Some(found)
     }
 
+    /// Records the extension with the OID `kind`, or ignores an unknown one. Returns `None` if the
+    /// value is malformed.
     fn add(&mut self, kind: &[u8], mut value: Reader<'a>) -> Option<()> {
         match kind {
             [0x55, 0x1d, 15] => {
@@ -134,7 +140,7 @@ impl<'a> Extensions<'a> {
                 self.permitted = subtrees(constraints.enter_if(field(0))?)?;
                 self.excluded = subtrees(constraints.enter_if(field(1))?)?;
             }
-            [0x55, 0x1d, 31] => self.revocation_lists = lists(value.enter(SEQUENCE)?)?,
+            [0x55, 0x1d, 31] => self.crl_urls = distribution_point_urls(value.enter(SEQUENCE)?)?,
             [0x55, 0x1d, 37] => {
                 let purposes = value.enter(SEQUENCE)?.all()?;
                 self.purposes = Some(purposes.iter().map(|purpose| purpose.contents).collect());
@@ -158,7 +164,7 @@ fn subtrees(list: Option<Reader<'_>>) -> Option<Vec<GeneralName<'_>>> {
 }
 
 /// The URLs among the distribution points.
-fn lists(points: Reader<'_>) -> Option<Vec<&str>> {
+fn distribution_point_urls(points: Reader<'_>) -> Option<Vec<&str>> {
     let mut found = Vec::new();
     for point in points.all()? {
         let place = Reader::new(point.contents).enter_if(field(0))?;
@@ -245,7 +251,7 @@ mod tests {
             ]
         );
         assert_eq!(server.extensions.purposes.unwrap().len(), 2);
-        assert_eq!(server.extensions.revocation_lists.len(), 1);
+        assert_eq!(server.extensions.crl_urls.len(), 1);
         let hundred_years = 36_500 * 86_400;
         assert_eq!(
             server.validity.end() - server.validity.start(),

@@ -26,6 +26,7 @@ impl Directives {
         self.all(name).next()
     }
 
+    /// The value of an optional directive. Fails if the directive is repeated.
     pub(super) fn at_most_one(&self, name: &'static str) -> Result<Option<&str>, Refusal> {
         let mut all = self.all(name);
         let first = all.next();
@@ -35,6 +36,7 @@ impl Directives {
         }
     }
 
+    /// The value of a required directive. Fails if the directive is missing or repeated.
     pub(super) fn one(&self, name: &'static str) -> Result<&str, Refusal> {
         self.at_most_one(name)?.ok_or(Refusal::Missing(name))
     }

@@ -22,8 +22,10 @@ use super::{Accounts, Login};
 /// Limits for challenges and responses (RFC 2831, 2.1).
 const CHALLENGE_BYTES_MAX: usize = 2048;
 const RESPONSE_BYTES_MAX: usize = 4096;
-/// Always the first use of the nonce, because only initial authentication is supported.
+/// How often the client has used the nonce. Always 1, because only initial authentication is
+/// supported.
 const NONCE_COUNT: &str = "00000001";
+/// The quality of protection: authentication only, without signing or encrypting later messages.
 const QOP: &str = "auth";
 const ALGORITHM: &str = "md5-sess";
 const CHARSET: &str = "utf-8";
@@ -96,11 +98,12 @@ pub struct Verified {
 }
 
 impl Server {
-    /// The nonce must be unpredictable, and new for each exchange.
+    /// Begins an exchange. The nonce must be unpredictable, and new for each exchange.
     pub fn new(service: Service, nonce: String) -> Server {
         Server { service, nonce }
     }
 
+    /// Returns the first token of the exchange, which the server sends to the client.
     pub fn challenge(&self) -> Vec<u8> {
         format!(
             "realm={},nonce={},charset={CHARSET},algorithm={ALGORITHM}",
@@ -110,8 +113,10 @@ impl Server {
         .into_bytes()
     }
 
+    /// Checks that the client's response proves the password of one of the accounts. Consumes the
+    /// server, so that a client gets only one attempt for each nonce.
     pub fn verify(self, response: &[u8], accounts: &Accounts) -> Result<Verified, Refusal> {
-        let response = bounded(response, RESPONSE_BYTES_MAX)?;
+        let response = decode_token(response, RESPONSE_BYTES_MAX)?;
         let given = Directives::parse(&response)?;
         let offered = |name, expected: &str| match given.at_most_one(name)? {
             Some(value) if !value.eq_ignore_ascii_case(expected) => Err(Refusal::NotOffered {
@@ -137,7 +142,7 @@ impl Server {
         let authorization = given.at_most_one("authzid")?;
         let password = accounts.get(user);
         let password = password.ok_or_else(|| Refusal::UnknownUser(user.to_owned()))?;
-        let secret = Secret {
+        let input = DigestInput {
             user,
             realm: given.one("realm")?,
             password: password.reveal(),
@@ -147,7 +152,7 @@ impl Server {
             uri,
         };
 
-        if !constant_time_eq(proof, &secret.proof("AUTHENTICATE")) {
+        if !constant_time_eq(proof, &input.proof("AUTHENTICATE")) {
             return Err(Refusal::WrongPassword(user.to_owned()));
         }
         if let Some(other) = authorization.filter(|other| *other != user) {
@@ -159,7 +164,7 @@ impl Server {
 
         Ok(Verified {
             user: user.to_owned(),
-            answer: format!("rspauth={}", secret.proof("")).into_bytes(),
+            answer: format!("rspauth={}", input.proof("")).into_bytes(),
         })
     }
 }
@@ -179,7 +184,8 @@ pub struct Reply {
 }
 
 impl<'a> Client<'a> {
-    /// The nonce must be unpredictable, and new for each exchange.
+    /// Begins an exchange. `cnonce` is the client's nonce. The nonce must be unpredictable, and new
+    /// for each exchange.
     pub fn new(service: Service, login: &'a Login, cnonce: String) -> Client<'a> {
         Client {
             service,
@@ -188,8 +194,10 @@ impl<'a> Client<'a> {
         }
     }
 
+    /// Returns the response to the server's challenge, and the [`Reply`] that verifies the server's
+    /// last token.
     pub fn respond(self, challenge: &[u8]) -> Result<(Vec<u8>, Reply), Refusal> {
-        let challenge = bounded(challenge, CHALLENGE_BYTES_MAX)?;
+        let challenge = decode_token(challenge, CHALLENGE_BYTES_MAX)?;
         let offer = Directives::parse(&challenge)?;
         let nonce = offer.one("nonce")?;
 
@@ -210,7 +218,7 @@ impl<'a> Client<'a> {
         let realm = offer.first("realm").unwrap_or_default();
         let user = self.login.user.as_str();
         let uri = self.service.uri();
-        let secret = Secret {
+        let input = DigestInput {
             user,
             realm,
             password: self.login.password.reveal(),
@@ -233,21 +241,22 @@ impl<'a> Client<'a> {
             quoted(nonce),
             quoted(&self.cnonce),
             quoted(&uri),
-            secret.proof("AUTHENTICATE"),
+            input.proof("AUTHENTICATE"),
             quoted(user)
         );
 
         let reply = Reply {
             user: user.to_owned(),
-            rspauth: secret.proof(""),
+            rspauth: input.proof(""),
         };
         Ok((response.into_bytes(), reply))
     }
 }
 
 impl Reply {
+    /// Fails unless the server's last token proves that the server knows the password.
     pub fn check(self, answer: &[u8]) -> Result<(), Refusal> {
-        let answer = bounded(answer, CHALLENGE_BYTES_MAX)?;
+        let answer = decode_token(answer, CHALLENGE_BYTES_MAX)?;
         let answer = Directives::parse(&answer)?;
         if constant_time_eq(answer.one("rspauth")?, &self.rspauth) {
             Ok(())
@@ -258,7 +267,7 @@ impl Reply {
 }
 
 /// The inputs to the digest.
-struct Secret<'a> {
+struct DigestInput<'a> {
     user: &'a str,
     realm: &'a str,
     password: &'a str,
@@ -268,13 +277,13 @@ struct Secret<'a> {
     uri: &'a str,
 }
 
-impl Secret<'_> {
+impl DigestInput<'_> {
     /// Computes the digest that proves knowledge of the password. `method` is AUTHENTICATE for the
     /// client's digest and empty for the server's (RFC 2831, 2.1.2.1 and 2.1.3).
     fn proof(&self, method: &str) -> String {
-        let Secret { nonce, cnonce, .. } = self;
+        let DigestInput { nonce, cnonce, .. } = self;
         // Each part is hashed in ISO 8859-1 if possible, even if it was sent in UTF-8.
-        let login = [self.user, self.realm, self.password].map(narrow);
+        let login = [self.user, self.realm, self.password].map(latin1_or_utf8);
         let mut a1 = Md5::digest(login.join(&b':')).to_vec();
         a1.extend(format!(":{nonce}:{cnonce}").bytes());
         if let Some(other) = self.authorization {
@@ -287,9 +296,10 @@ impl Secret<'_> {
     }
 }
 
-fn narrow(text: &str) -> Vec<u8> {
-    let narrow: Result<Vec<u8>, _> = text.chars().map(u8::try_from).collect();
-    narrow.unwrap_or_else(|_| text.as_bytes().to_vec())
+/// Encodes a text in ISO 8859-1 if all characters fit, and otherwise in UTF-8.
+fn latin1_or_utf8(text: &str) -> Vec<u8> {
+    let latin1: Result<Vec<u8>, _> = text.chars().map(u8::try_from).collect();
+    latin1.unwrap_or_else(|_| text.as_bytes().to_vec())
 }
 
 fn md5_hex(input: impl AsRef<[u8]>) -> String {
@@ -303,12 +313,12 @@ fn constant_time_eq(given: &str, expected: &str) -> bool {
 
 /// Decodes a token as text, unless it is too long. Text that is not valid UTF-8 is read as ISO
 /// 8859-1.
-fn bounded(token: &[u8], bytes_max: usize) -> Result<String, Refusal> {
+fn decode_token(token: &[u8], bytes_max: usize) -> Result<String, Refusal> {
     if token.len() > bytes_max {
         return Err(Refusal::TooLong(token.len()));
     }
-    let narrow = || token.iter().map(|byte| char::from(*byte)).collect();
-    Ok(std::str::from_utf8(token).map_or_else(|_| narrow(), str::to_owned))
+    let from_latin1 = || token.iter().map(|byte| char::from(*byte)).collect();
+    Ok(std::str::from_utf8(token).map_or_else(|_| from_latin1(), str::to_owned))
 }
 
 #[cfg(test)]

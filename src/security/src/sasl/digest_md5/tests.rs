@@ -20,7 +20,7 @@ fn login(user: &str, password: &str) -> Login {
 }
 
 /// The example of RFC 2831, section 4: IMAP.
-const IMAP: Secret<'_> = Secret {
+const IMAP: DigestInput<'_> = DigestInput {
     user: "chris",
     realm: "elwood.innosoft.com",
     password: "secret",
@@ -37,7 +37,7 @@ fn the_examples_of_the_rfc() {
         "d388dad90d4bbd760a152321f2143af7"
     );
     assert_eq!(IMAP.proof(""), "ea40f60335c427b5527b84dbabcdfffd");
-    let acap = Secret {
+    let acap = DigestInput {
         nonce: "OA9BSXrbuRhWay",
         cnonce: "OA9BSuZWMSpW8m",
         uri: "acap/elwood.innosoft.com",
@@ -180,12 +180,12 @@ fn response_must_match_challenge() {
 #[test]
 fn impersonation_is_rejected() {
     let as_whom = |authorization: Option<&'static str>| {
-        let proof = Secret {
+        let proof = DigestInput {
             authorization,
             ..IMAP
         }
         .proof("AUTHENTICATE");
-        let Secret {
+        let DigestInput {
             realm,
             nonce,
             cnonce,
