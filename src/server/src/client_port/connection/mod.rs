@@ -329,12 +329,8 @@ impl Connection {
     fn record_wait(&self, blocked: Option<Blocked>) {
         let limits = &self.pipeline.connections().limits;
         let state = &mut self.client.state();
-        WaitRecorder::new(self.pipeline.context(), &self.client, state, Instant::now()).input(
-            &self.receive_buffer,
-            0,
-            blocked,
-            limits,
-        );
+        WaitRecorder::new(self.pipeline.context(), &self.client, state, Instant::now())
+            .record_input(&self.receive_buffer, 0, blocked, limits);
     }
 
     fn handle_unread(&mut self) {
