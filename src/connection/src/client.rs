@@ -59,6 +59,13 @@ enum Lifecycle {
     Closed,
 }
 
+/// Whether the receive buffer holds input that no batch has consumed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum UnreadInput {
+    Present,
+    Absent,
+}
+
 /// A request longer than `jute.maxbuffer` that is being discarded.
 pub struct Oversized {
     pub xid: i32,
@@ -339,7 +346,12 @@ impl Client {
             (Lifecycle::Finishing, _) => (Next::AwaitEnd, None),
             (Lifecycle::Open, _) if state.waiting_handshake().is_some() => (Next::Handshake, None),
             (Lifecycle::Open, _) => {
-                let blocked = state.blocked.or(state.check_backpressure(has_unread).err());
+                let input = if has_unread {
+                    UnreadInput::Present
+                } else {
+                    UnreadInput::Absent
+                };
+                let blocked = state.blocked.or(state.check_backpressure(input).err());
                 match blocked {
                     Some(Blocked::Output | Blocked::OutputMemory | Blocked::OwnRequests { .. }) => {
                         (Next::Pause, blocked)
@@ -405,7 +417,7 @@ impl Client {
     pub fn is_transfer_stalled(&self, now: SessionTime) -> bool {
         let state = &mut *self.state.lock();
         let waits_for_server = state.output.status() != SendStatus::Full
-            && (state.keeps_waiting() || state.blocked == Some(Blocked::Throttle));
+            && (state.is_kept_waiting() || state.blocked == Some(Blocked::Throttle));
         let is_excused = state.is_closed() || waits_for_server;
         let Some(transfer) = &mut state.transfer else {
             return false;
@@ -427,7 +439,7 @@ impl Client {
     /// Whether the server is not reading this connection because its requests are waiting, through
     /// no fault of the client.
     pub fn is_kept_waiting(&self) -> bool {
-        self.state.lock().keeps_waiting()
+        self.state.lock().is_kept_waiting()
     }
 
     pub fn phase(&self) -> Phase {
@@ -521,13 +533,13 @@ impl liveness::Connection for Client {
     }
 
     fn is_kept_waiting(&self) -> bool {
-        self.state.lock().keeps_waiting()
+        self.state.lock().is_kept_waiting()
     }
 
     fn is_waiting_or_reading(&self) -> bool {
         let mut state = self.state.lock();
         if state.output.status() != SendStatus::Full {
-            return state.keeps_waiting();
+            return state.is_kept_waiting();
         }
         state.output.check_progress(&*self.sink)
     }
@@ -686,7 +698,7 @@ impl ClientState {
         is_held.then(|| *self.lease_lapsed_at.get_or_insert(now))
     }
 
-    fn keeps_waiting(&self) -> bool {
+    fn is_kept_waiting(&self) -> bool {
         match self.blocked {
             Some(
                 Blocked::Quorum
@@ -727,13 +739,12 @@ impl ClientState {
         self.is_open() && !self.queue.ends_with_close()
     }
 
-    /// Whether the connection's own requests and output allow another request. `has_unread`: input
-    /// is waiting.
+    /// Whether the connection's own requests and output allow another request.
     #[inline]
-    pub(crate) fn check_backpressure(&self, has_unread: bool) -> Result<(), Blocked> {
+    pub(crate) fn check_backpressure(&self, input: UnreadInput) -> Result<(), Blocked> {
         // Clients almost never send while their session is being created, so usually the task need
         // not be woken.
-        let is_connecting = self.phase == Phase::Connecting && has_unread;
+        let is_connecting = self.phase == Phase::Connecting && input == UnreadInput::Present;
         let is_backpressured = self.output.is_backpressured(self.queue.read_bytes());
 
         if is_backpressured && self.queue.is_empty() {

@@ -108,7 +108,7 @@ impl Connections {
             if session.has_ended_locally() {
                 // The queued close will never be processed now.
                 self.context.sessions.remove(session.id);
-                self.close_latecomer(&session);
+                self.close_resuming_connection(&session);
             }
         }
 
@@ -124,7 +124,7 @@ impl Connections {
 
     /// Closes a connection that resumed a local session while an earlier connection was closing the
     /// session. The new connection would get no responses.
-    fn close_latecomer(&self, session: &Session) {
+    fn close_resuming_connection(&self, session: &Session) {
         let client = session.conn().and_then(|conn| self.get(conn));
         // Spare the connection that sent the close: it accepts no more requests, but must still get
         // its responses.
@@ -248,13 +248,13 @@ impl Connections {
         }
     }
 
-    /// Charges work beyond the estimate for a read that arrived at `came`. Returns false if the
+    /// Charges work beyond the estimate for a read that arrived at `arrived_at`. Returns false if the
     /// read's connection must be closed.
     #[cold]
-    pub fn may_overrun(&self, more: usize, came: Instant) -> bool {
-        let may = self.overruns.lock().add(more, came) <= OVERRUNS_BYTES_MAX;
-        self.is_overrun.store(!may, Ordering::Relaxed);
-        may
+    pub fn try_charge_overrun(&self, more: usize, arrived_at: Instant) -> bool {
+        let fits = self.overruns.lock().add(more, arrived_at) <= OVERRUNS_BYTES_MAX;
+        self.is_overrun.store(!fits, Ordering::Relaxed);
+        fits
     }
 
     #[inline]

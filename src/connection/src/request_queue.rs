@@ -170,9 +170,9 @@ pub(crate) struct Overrun {
 }
 
 impl Overrun {
-    /// Adds `more` for a read that arrived at `came`, and returns the total.
-    pub(crate) fn add(&mut self, more: usize, came: Instant) -> usize {
-        if self.since.is_none_or(|since| came > since) {
+    /// Adds `more` for a read that arrived at `arrived_at`, and returns the total.
+    pub(crate) fn add(&mut self, more: usize, arrived_at: Instant) -> usize {
+        if self.since.is_none_or(|since| arrived_at > since) {
             self.bytes = 0;
             self.since = Some(Instant::now());
         }
@@ -389,7 +389,7 @@ impl RequestQueue {
     }
 
     /// Marks the oldest pending sync as complete. Returns false if there is none.
-    pub fn sync_done(&mut self) -> bool {
+    pub fn complete_oldest_sync(&mut self) -> bool {
         let oldest = self.requests.iter_mut().find_map(|request| match request {
             Waiting::Sync { synced, .. } if !*synced => Some(synced),
             _ => None,
@@ -435,13 +435,13 @@ impl RequestQueue {
         }
     }
 
-    /// Records that a read that arrived at `came` cost `more` than estimated. Returns true if the
+    /// Records that a read that arrived at `arrived_at` cost `more` than estimated. Returns true if the
     /// total is now beyond this connection's allowance.
-    pub fn charge_overrun(&mut self, more: usize, came: Instant) -> bool {
+    pub fn charge_overrun(&mut self, more: usize, arrived_at: Instant) -> bool {
         let allowance = match self.borrowed {
             Some(_) => OUT_BYTES_HIGH,
             None => READ_BYTES_FREE,
         };
-        self.overrun.add(more, came) > OVERRUN_TIMES * allowance
+        self.overrun.add(more, arrived_at) > OVERRUN_TIMES * allowance
     }
 }

@@ -101,22 +101,22 @@ impl SaslSettings {
     pub fn step(&self, exchange: &mut Option<Exchange>, token: &[u8]) -> Step {
         let stepped = match (exchange.take(), &self.mechanism) {
             (Some(Exchange::DigestMd5(server)), Mechanism::DigestMd5(accounts)) => {
-                self.verify(*server, token, accounts)
+                self.verify_digest_md5(*server, token, accounts)
             }
             (Some(Exchange::Gssapi(server)), Mechanism::Gssapi { names, .. }) => {
                 let stepped = server.step(token).map_err(Failure::from);
-                stepped.and_then(|step| self.gssapi(step, exchange, names))
+                stepped.and_then(|step| self.apply_gssapi_step(step, exchange, names))
             }
             (_, Mechanism::DigestMd5(_)) => begin_digest_md5(exchange, token),
             (_, Mechanism::RefusedByFips) => Err(Failure::Fips),
             (_, Mechanism::Gssapi { acceptor, names }) => gssapi::Server::begin(acceptor, token)
                 .map_err(Failure::from)
-                .and_then(|step| self.gssapi(step, exchange, names)),
+                .and_then(|step| self.apply_gssapi_step(step, exchange, names)),
         };
         stepped.unwrap_or_else(Step::Failed)
     }
 
-    fn verify(
+    fn verify_digest_md5(
         &self,
         server: digest_md5::Server,
         token: &[u8],
@@ -132,7 +132,7 @@ impl SaslSettings {
         }))
     }
 
-    fn gssapi(
+    fn apply_gssapi_step(
         &self,
         step: gssapi::Step,
         exchange: &mut Option<Exchange>,

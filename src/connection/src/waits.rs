@@ -100,7 +100,7 @@ impl<'a> WaitRecorder<'a> {
 
     /// Records what a closing connection still waits for. `disk_busy` is the age of a log write
     /// that has not ended.
-    pub fn close(&mut self, input: &[u8], limits: &FlowLimits, disk_busy: Duration) {
+    pub fn record_close(&mut self, input: &[u8], limits: &FlowLimits, disk_busy: Duration) {
         self.record_input(input, 0, None, limits);
         if let Some(Waiting::Write {
             since, op, bytes, ..
@@ -125,7 +125,7 @@ impl<'a> WaitRecorder<'a> {
     /// Records a slow write. A rejected write's transaction has no operation or path, so
     /// `requested` supplies the operation.
     #[cold]
-    pub fn write(&self, since: Instant, requested: Option<Write>, txn: &[u8]) {
+    pub fn record_write(&self, since: Instant, requested: Option<Write>, txn: &[u8]) {
         let op = jute::from_slice::<TxnHeader>(txn).map_or(OpCode::ERROR, |header| header.op);
         let start = match op {
             OpCode::MULTI => TxnHeader::LEN + MULTI_PREFIX_BYTES,

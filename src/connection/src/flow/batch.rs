@@ -21,7 +21,7 @@ use super::pacer::Grants;
 use super::scheduler::CpuShare;
 use super::throttle::{Arrival, RequestThrottle, ThrottlePermit, Verdict};
 use crate::Connections;
-use crate::client::{ClientState, Phase};
+use crate::client::{ClientState, Phase, UnreadInput};
 
 /// Decides for each request of one batch whether it may run now.
 pub struct BatchFlow<'a> {
@@ -109,7 +109,7 @@ impl<'a> BatchFlow<'a> {
         if self.is_held && !self.is_first {
             self.check_passes_gate(state, tree, request)?;
         }
-        state.check_backpressure(true)
+        state.check_backpressure(UnreadInput::Present)
     }
 
     /// Lets a read or a ping pass the shut gate, unless an earlier request of the connection waits.

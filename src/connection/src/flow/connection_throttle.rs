@@ -32,7 +32,7 @@ impl ConnectionThrottle {
         self.fill(now);
 
         if let Some(freeze) = self.settings.freeze {
-            self.change_chance(freeze, now);
+            self.update_drop_chance(freeze, now);
             if random < self.drop_chance {
                 return false;
             }
@@ -70,7 +70,7 @@ impl ConnectionThrottle {
         }
     }
 
-    fn change_chance(&mut self, freeze: Duration, now: SessionTime) {
+    fn update_drop_chance(&mut self, freeze: Duration, now: SessionTime) {
         if now - self.changed_at <= freeze {
             return;
         }

@@ -386,7 +386,7 @@ impl FinalProcessor {
         self.connections.enforce_response_budget();
         let tree = self.context.tree.read();
         let mut state = client.state();
-        if state.queue.sync_done() {
+        if state.queue.complete_oldest_sync() {
             let mut watches = self.connections.watches(client);
             self.respond_to_waiting(client, &mut state, &tree, &mut watches, &mut None);
         }

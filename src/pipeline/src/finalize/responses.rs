@@ -274,7 +274,7 @@ impl FinalProcessor {
         let may_cost = |state: &mut ClientState, work: usize| {
             work <= estimate
                 || !state.queue.charge_overrun(work - estimate, since)
-                || self.connections.may_overrun(work - estimate, since)
+                || self.connections.try_charge_overrun(work - estimate, since)
         };
         let context = &*self.context;
         let mut execute = |state: &mut ClientState| {
@@ -355,11 +355,8 @@ impl ResponseMetrics<'_> {
             let since = responses.oldest.unwrap_or(self.now);
             let took = self.now.saturating_duration_since(since);
             if took >= self.context.settings.live.slow_threshold() {
-                WaitRecorder::new(self.context, client, &mut client.state(), self.now).write(
-                    since,
-                    responses.requested,
-                    txn,
-                );
+                WaitRecorder::new(self.context, client, &mut client.state(), self.now)
+                    .record_write(since, responses.requested, txn);
             }
             Unrecorded {
                 client: client.clone(),

@@ -154,7 +154,7 @@ impl Connection {
             &mut client.state(),
             Instant::now(),
         )
-        .close(
+        .record_close(
             &self.receive_buffer,
             &connections.limits,
             pipeline.log_busy_for(),
