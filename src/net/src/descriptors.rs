@@ -81,7 +81,7 @@ pub fn check_for_files(count: usize) -> io::Result<()> {
 /// descriptors would be left for files.
 pub async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
     let (stream, remote) = listener.accept().await?;
-    if is_one_too_many(stream.as_raw_fd() as u64, limit()?) {
+    if leaves_too_few_for_files(stream.as_raw_fd() as u64, limit()?) {
         Err(io::Error::from_raw_os_error(libc::EMFILE))
     } else {
         Ok((stream, remote))
@@ -92,7 +92,7 @@ pub async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr
 /// number alone is not enough: files also get the lowest free numbers, so they may occupy the start
 /// of the reserve. Counting sockets takes a system call per descriptor, and is done only near the
 /// limit.
-fn is_one_too_many(number: u64, limit: u64) -> bool {
+fn leaves_too_few_for_files(number: u64, limit: u64) -> bool {
     let reserve = reserve(limit);
     let sockets = (limit - reserve..limit).filter(|number| is_socket(*number));
     number >= limit - reserve.min(2 * FILES_MAX)

@@ -86,7 +86,8 @@ pub struct Listener(PerFamily<TcpListener>);
 
 impl Listener {
     pub(crate) fn bind(addresses: PerFamily<SocketAddr>) -> io::Result<Listener> {
-        let listen = |address| TcpListener::from_std(bind(address, BACKLOG, false)?.into());
+        let listen =
+            |address| TcpListener::from_std(bind(address, BACKLOG, Keepalive::Off)?.into());
         addresses.bind(listen).map(Listener)
     }
 
@@ -106,7 +107,14 @@ impl Listener {
     }
 }
 
-pub fn bind(address: SocketAddr, backlog: u32, keepalive: bool) -> io::Result<Raw> {
+/// Whether the accepted connections use TCP keepalive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Keepalive {
+    On,
+    Off,
+}
+
+pub fn bind(address: SocketAddr, backlog: u32, keepalive: Keepalive) -> io::Result<Raw> {
     let domain = Domain::for_address(address);
     let socket = Raw::new(domain, Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
@@ -117,7 +125,7 @@ pub fn bind(address: SocketAddr, backlog: u32, keepalive: bool) -> io::Result<Ra
 
     // Accepted connections inherit these two options.
     socket.set_tcp_nodelay(true)?;
-    socket.set_keepalive(keepalive)?;
+    socket.set_keepalive(keepalive == Keepalive::On)?;
     socket.set_nonblocking(true)?;
 
     socket.bind(&address.into())?;
@@ -127,7 +135,7 @@ pub fn bind(address: SocketAddr, backlog: u32, keepalive: bool) -> io::Result<Ra
 
 /// Binds an election port or a quorum port. As in Java, a wildcard address covers both IPv4 and
 /// IPv6.
-pub(super) fn for_members(
+pub(super) fn bind_for_members(
     resolved: &[SocketAddr],
     family: PreferredFamily,
 ) -> io::Result<Listener> {
@@ -177,7 +185,7 @@ mod tests {
         ];
         let wildcard = [(Ipv4Addr::UNSPECIFIED, 0).into()];
         for addresses in [&name[..], &wildcard] {
-            let listener = for_members(addresses, PreferredFamily::Ipv4Only)?;
+            let listener = bind_for_members(addresses, PreferredFamily::Ipv4Only)?;
             assert!(listener.local_addr()?.is_ipv4() && listener.0.other.is_none());
         }
         Ok(())
@@ -208,7 +216,7 @@ mod tests {
     /// Uses more connections than Java's backlog of 50, and fewer than any kernel's limit.
     #[test]
     fn backlog_absorbs_a_connection_burst() -> io::Result<()> {
-        let listener = bind((Ipv4Addr::LOCALHOST, 0).into(), BACKLOG, false)?;
+        let listener = bind((Ipv4Addr::LOCALHOST, 0).into(), BACKLOG, Keepalive::Off)?;
         let address = listener.local_addr()?.as_socket();
         let address = address.expect("it is one of the loopback interface");
         // Nothing calls accept here. If the queue were full, `connect` would hang.

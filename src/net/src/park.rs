@@ -92,7 +92,7 @@ impl ParkPolicy {
         self.idle_since = now;
         self.window.idle_periods += 1;
         if self.window.idle_periods >= WINDOW_IDLE_PERIODS {
-            self.judge(now, work, cpu());
+            self.end_window(now, work, cpu());
         }
         self.mode != Mode::Park && self.in_vain_at != Some(work)
     }
@@ -112,7 +112,7 @@ impl ParkPolicy {
         }
     }
 
-    fn judge(&mut self, now: Instant, work: u64, cpu: Duration) {
+    fn end_window(&mut self, now: Instant, work: u64, cpu: Duration) {
         let done = std::mem::take(&mut self.window);
         self.window.cpu = cpu;
         self.window.work = work;
@@ -133,9 +133,9 @@ impl ParkPolicy {
                 }
             }
             Mode::Trial(against) if !found_too_little && cost.is_worth(against) => {
-                self.keep(now, Mode::Spin);
+                self.hold_mode(now, Mode::Spin);
             }
-            Mode::Trial(_) => self.keep(now, Mode::Park),
+            Mode::Trial(_) => self.hold_mode(now, Mode::Park),
             Mode::Spin if found_too_little => {
                 self.holds = HOLDS.0;
                 self.mode = Mode::Park;
@@ -145,7 +145,7 @@ impl ParkPolicy {
         }
     }
 
-    fn keep(&mut self, now: Instant, mode: Mode) {
+    fn hold_mode(&mut self, now: Instant, mode: Mode) {
         self.reevaluate_at = now + self.holds;
         self.holds = (self.holds * 2).min(HOLDS.1);
         self.mode = mode;

@@ -36,9 +36,16 @@ struct Occupant {
     evicted: Arc<Notify>,
 }
 
+/// Whether a new connection may evict the occupant of a slot.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SlotState {
+    WaitingForPeer,
+    Protected,
+}
+
 /// A slot, held until its connection closes.
 pub struct ConnectionSlot {
-    places: Arc<ConnectionSlots>,
+    slots: Arc<ConnectionSlots>,
     number: u64,
     /// Signals that this slot was evicted.
     evicted: Arc<Notify>,
@@ -74,7 +81,7 @@ impl ConnectionSlots {
         taken.by_number.insert(number, entry);
 
         Some(ConnectionSlot {
-            places: self.clone(),
+            slots: self.clone(),
             number,
             evicted,
         })
@@ -103,7 +110,7 @@ impl ConnectionSlot {
         limit: Duration,
         done: impl Future<Output = io::Result<T>>,
     ) -> io::Result<T> {
-        self.waits(true);
+        self.set_state(SlotState::WaitingForPeer);
         let ended = tokio::select! {
             biased;
             ended = tokio::time::timeout(limit, done) => ended,
@@ -113,17 +120,17 @@ impl ConnectionSlot {
             }
         };
 
-        self.waits(false);
+        self.set_state(SlotState::Protected);
         ended.map_err(io::Error::from)?
     }
 
     /// Yields to other tasks. Meanwhile the slot can be evicted, and then this fails: otherwise a
     /// connection that always has more input would keep its slot forever.
     pub async fn pause(&self) -> io::Result<()> {
-        self.waits(true);
+        self.set_state(SlotState::WaitingForPeer);
         // In a task of its own, because any other wake-up of this task would end the yield early.
         tokio::spawn(tokio::task::yield_now()).await?;
-        if self.waits(false) {
+        if self.set_state(SlotState::Protected) {
             Ok(())
         } else {
             Err(io::ErrorKind::ConnectionAborted.into())
@@ -137,25 +144,25 @@ impl ConnectionSlot {
 
     /// Protects the slot from eviction.
     pub fn keep(&self) {
-        self.waits(false);
+        self.set_state(SlotState::Protected);
     }
 
-    /// Returns false if the slot was evicted.
-    fn waits(&self, does: bool) -> bool {
-        let mut taken = self.places.taken.lock();
+    /// Records whether the slot may be evicted from now on. Returns false if the slot was evicted.
+    fn set_state(&self, state: SlotState) -> bool {
+        let mut taken = self.slots.taken.lock();
         taken.clock += 1;
         let now = taken.clock;
         let Some(entry) = taken.by_number.get_mut(&self.number) else {
             return false;
         };
-        entry.waits_since = does.then_some(now);
+        entry.waits_since = (state == SlotState::WaitingForPeer).then_some(now);
         true
     }
 }
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        self.places.taken.lock().by_number.remove(&self.number);
+        self.slots.taken.lock().by_number.remove(&self.number);
     }
 }
 
@@ -192,7 +199,7 @@ mod tests {
         let second = places.enter(source(1)).unwrap();
         // The first connection sends something, and goes idle again.
         first.wait(LONG, ready(Ok(()))).await.unwrap();
-        first.waits(true);
+        first.set_state(SlotState::WaitingForPeer);
         let third = places.enter(source(1)).unwrap();
         assert_eq!(lost(&[&first, &second, &third]), [false, true, false]);
         drop(third);

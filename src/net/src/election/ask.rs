@@ -153,7 +153,9 @@ pub(super) async fn answer(
 ) -> io::Result<()> {
     let is_relayed = read.split_to(RELAY.len()) == RELAY[..];
     if let Some(auth) = &shared.config.auth {
-        read = auth.ask_quietly(&mut stream, read, remote).await?;
+        read = auth
+            .authenticate_peer_quietly(&mut stream, read, remote)
+            .await?;
     }
 
     let mut permit = None;

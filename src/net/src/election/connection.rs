@@ -115,8 +115,8 @@ async fn read(
 
             match Notification::decode(&payload) {
                 Ok(notification) => {
-                    let is_listed = shared.configs.lock().is_listed(peer);
-                    shared.inbox.put(peer, notification, is_listed);
+                    let listing = shared.configs.lock().listing(peer);
+                    shared.inbox.put(peer, notification, listing);
                 }
                 Err(error) => {
                     tracing::warn!("skipping a notification of server {peer}: {error}");

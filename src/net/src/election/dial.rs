@@ -14,6 +14,7 @@ use telemetry::logging::RepeatFilter;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
+use super::peers::Listing;
 use super::{ElectionNetConfig, Shared};
 use crate::fair_semaphore::FairSemaphore;
 use crate::peer_auth::PeerAuth;
@@ -24,7 +25,7 @@ use crate::within;
 /// Attempts to reach a member begin at least this far apart.
 const PAUSE: Duration = Duration::from_secs(1);
 /// How long to keep retrying. By then an election has sent a new message.
-const TRIED_FOR: Duration = Duration::from_mins(1);
+const RETRY_PERIOD: Duration = Duration::from_mins(1);
 /// How many addresses from a greeting are tried. Each attempt costs time and a descriptor.
 const ADVERTISED_ADDRESSES_MAX: usize = 4;
 /// Limit on concurrent DNS lookups of host names from greetings. The same number of sources get one
@@ -66,7 +67,7 @@ impl Address for Target {
     }
 }
 
-/// Dials a member, retrying for up to `TRIED_FOR`. An election resends messages with growing
+/// Dials a member, retrying for up to `RETRY_PERIOD`. An election resends messages with growing
 /// backoff, so without these retries members would find each other only long after they are back.
 pub(super) fn dial_configured(shared: Arc<Shared>, peer: ServerId) {
     if !shared.configs.lock().is_listed(peer) {
@@ -76,38 +77,38 @@ pub(super) fn dial_configured(shared: Arc<Shared>, peer: ServerId) {
 
     shared.runtime.clone().spawn(async move {
         let mut pause = tokio::time::sleep(PAUSE);
-        if try_configured(&shared, peer).await || !shared.peers.lock().begin_trying(peer) {
+        if try_configured(&shared, peer).await || !shared.peers.lock().begin_retries(peer) {
             return;
         }
 
         let began = Instant::now();
-        while began.elapsed() < TRIED_FOR {
+        while began.elapsed() < RETRY_PERIOD {
             pause.await;
             pause = tokio::time::sleep(PAUSE);
             if try_configured(&shared, peer).await {
                 break;
             }
         }
-        shared.peers.lock().end_trying(peer);
+        shared.peers.lock().end_retries(peer);
     });
 }
 
 /// Tries the configured addresses. Returns true on success, and also if a connection exists or
 /// another task is dialling.
 async fn try_configured(shared: &Arc<Shared>, peer: ServerId) -> bool {
-    if !shared.peers.lock().begin_dial(peer, true) {
+    if !shared.peers.lock().begin_dial(peer, Listing::Listed) {
         return true;
     }
     let addresses = shared.configs.lock().addresses(peer);
     let targets: Vec<_> = addresses.into_iter().map(Target::listed).collect();
-    let is_reached = attempt(shared, peer, &targets).await;
+    let is_reached = try_targets(shared, peer, &targets).await;
     shared.peers.lock().end_dial(peer);
     is_reached
 }
 
 /// Tries the addresses from a greeting once, then the configured ones: a server may advertise a
 /// wrong address. Does nothing if a connection exists or another task is dialling.
-pub(super) fn at(
+pub(super) fn dial_advertised(
     shared: Arc<Shared>,
     peer: ServerId,
     mut addresses: Vec<String>,
@@ -115,7 +116,11 @@ pub(super) fn at(
 ) {
     addresses.truncate(ADVERTISED_ADDRESSES_MAX);
     let mut listed = shared.configs.lock().addresses(peer);
-    let is_listed = !listed.is_empty();
+    let listing = if listed.is_empty() {
+        Listing::Unlisted
+    } else {
+        Listing::Listed
+    };
 
     let advertised = |address: &String| {
         let is_new_name = !listed.contains(address) && address.parse::<SocketAddr>().is_err();
@@ -128,9 +133,9 @@ pub(super) fn at(
     listed.retain(|address| !addresses.contains(address));
     targets.extend(listed.into_iter().map(Target::listed));
 
-    if shared.peers.lock().begin_dial(peer, is_listed) {
+    if shared.peers.lock().begin_dial(peer, listing) {
         shared.runtime.clone().spawn(async move {
-            attempt(&shared, peer, &targets).await;
+            try_targets(&shared, peer, &targets).await;
             shared.peers.lock().end_dial(peer);
         });
     }
@@ -138,7 +143,7 @@ pub(super) fn at(
 
 /// Returns true if there is a connection now. Names are resolved on each attempt, because the peer
 /// may have moved.
-async fn attempt(shared: &Arc<Shared>, peer: ServerId, targets: &[Target]) -> bool {
+async fn try_targets(shared: &Arc<Shared>, peer: ServerId, targets: &[Target]) -> bool {
     let config = &shared.config;
     let is_connected = || shared.peers.lock().is_connected(peer);
     let mut failures = Vec::new();
@@ -188,7 +193,7 @@ async fn greet(
     address: &str,
     stream: TcpStream,
 ) -> io::Result<PeerStream> {
-    let mut stream = secured(&shared.config, address, stream).await?;
+    let mut stream = secure(&shared.config, address, stream).await?;
 
     let mut bytes = BytesMut::new();
     greeting(shared).encode(&mut bytes);
@@ -230,7 +235,7 @@ async fn prove(auth: &PeerAuth, stream: &mut PeerStream, address: &str) -> io::R
 }
 
 /// Does the TLS handshake, if members use TLS.
-async fn secured(
+async fn secure(
     config: &ElectionNetConfig,
     address: &str,
     stream: TcpStream,

@@ -10,6 +10,8 @@ use base::locks::Mutex;
 use proto::election::Notification;
 use tokio::sync::Notify;
 
+use super::peers::Listing;
+
 /// Limit on pending notifications from unlisted servers. At the limit, the oldest is evicted.
 const UNLISTED_MAX: usize = 100;
 /// Delay before each notification from an unlisted server. These are not urgent, and there may be
@@ -38,7 +40,8 @@ pub struct ElectionInbox {
 
 impl SharedInbox {
     /// Adds a notification, replacing any pending one from the same server.
-    pub(super) fn put(&self, from: ServerId, notification: Notification, is_listed: bool) {
+    pub(super) fn put(&self, from: ServerId, notification: Notification, listing: Listing) {
+        let is_listed = listing == Listing::Listed;
         let mut arrived = self.arrived.lock();
         let queue = if is_listed {
             &mut arrived.members
@@ -112,17 +115,17 @@ mod tests {
     async fn members_have_priority_over_unlisted_servers() {
         let mut inbox = ElectionInbox::default();
         let ring = inbox.shared.clone();
-        ring.put(ServerId(1), said(1), true);
-        ring.put(ServerId(2), said(1), true);
+        ring.put(ServerId(1), said(1), Listing::Listed);
+        ring.put(ServerId(2), said(1), Listing::Listed);
         for round in 0..1000 {
-            ring.put(ServerId(1), said(round), true);
-            ring.put(ServerId(1000 + round), said(round), false);
+            ring.put(ServerId(1), said(round), Listing::Listed);
+            ring.put(ServerId(1000 + round), said(round), Listing::Unlisted);
         }
         assert_eq!(inbox.recv().await, (ServerId(1), said(999)), "the newest");
         assert_eq!(inbox.recv().await, (ServerId(2), said(1)));
         assert_eq!(ring.arrived.lock().unlisted.len(), UNLISTED_MAX);
         assert_eq!(inbox.recv().await, (ServerId(1900), said(900)));
-        ring.put(ServerId(2), said(2), true);
+        ring.put(ServerId(2), said(2), Listing::Listed);
         assert_eq!(inbox.recv().await, (ServerId(2), said(2)));
     }
 }

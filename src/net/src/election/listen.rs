@@ -23,7 +23,7 @@ use crate::peer_stream::{PeerStream, is_probe};
 /// Delay between bind attempts: the port of a server that has just exited may stay in use for a
 /// while.
 const BIND_RETRY: Duration = Duration::from_secs(1);
-/// See [`stays_silent`]. Shorter than the pause between two dials, each of which makes the peer
+/// See [`time_out_if_silent`]. Shorter than the pause between two dials, each of which makes the peer
 /// close its connection.
 const SILENCE_MAX: Duration = Duration::from_millis(250);
 
@@ -60,7 +60,8 @@ impl OwnAddress {
     async fn bind(&mut self, config: &ElectionNetConfig) -> io::Result<()> {
         let address = &self.text;
         let resolved = names::look_up_address(address).await;
-        let bound = resolved.and_then(|resolved| listener::for_members(&resolved, config.family));
+        let bound =
+            resolved.and_then(|resolved| listener::bind_for_members(&resolved, config.family));
         self.listener = Some(bound.inspect_err(|error| {
             if self.trouble.admit(&error.to_string(), Instant::now()) {
                 tracing::warn!(
@@ -201,9 +202,9 @@ async fn read_greeting(
     let peer = greeting.server_id;
 
     if let Some(auth) = &shared.config.auth
-        && (auth.is_required || !stays_silent(shared, peer, &mut stream, &mut bytes).await?)
+        && (auth.is_required || !time_out_if_silent(shared, peer, &mut stream, &mut bytes).await?)
     {
-        bytes = auth.ask(&mut stream, bytes, remote).await?;
+        bytes = auth.authenticate_peer(&mut stream, bytes, remote).await?;
     }
 
     let tie = shared.peers.lock().break_tie(peer);
@@ -215,7 +216,7 @@ async fn read_greeting(
                 dial::dial_configured(shared.clone(), peer)
             } else {
                 // For an unlisted server, the greeting is the only source of an address.
-                dial::at(shared.clone(), peer, greeting.addresses, remote.ip())
+                dial::dial_advertised(shared.clone(), peer, greeting.addresses, remote.ip())
             }
         }
         Tie::Myself => {
@@ -231,7 +232,7 @@ async fn read_greeting(
 /// A serving member without SASL that dials back may have nothing to send until it has our vote.
 /// One with Kerberos may be waiting for its KDC, but does not dial again meanwhile. So the wait is
 /// short only after another silent connection.
-async fn stays_silent(
+async fn time_out_if_silent(
     shared: &Shared,
     peer: ServerId,
     stream: &mut PeerStream,
@@ -241,7 +242,7 @@ async fn stays_silent(
         return Ok(false);
     }
 
-    let was_silent = shared.peers.lock().mark_silent(peer, true);
+    let was_silent = shared.peers.lock().mark_silent(peer);
     let patience = if was_silent {
         SILENCE_MAX
     } else {
@@ -255,6 +256,6 @@ async fn stays_silent(
         return Ok(false);
     }
 
-    shared.peers.lock().mark_silent(peer, false);
+    shared.peers.lock().clear_silent(peer);
     Ok(read.is_empty())
 }

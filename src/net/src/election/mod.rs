@@ -28,8 +28,8 @@ use base::ids::ServerId;
 use base::locks::{Mutex, Rank};
 use bytes::{BufMut, Bytes, BytesMut};
 pub use inbox::ElectionInbox;
-use peers::Peers;
 pub(crate) use peers::UNLISTED_MAX;
+use peers::{Listing, Peers};
 pub use probe::NextSettings;
 use proto::election::Notification;
 use proto::membership::{Membership, PeerAddress, ServerLine};
@@ -197,12 +197,12 @@ impl ElectionNet {
     pub fn send(&self, to: ServerId, notification: &Notification) {
         let shared = &self.shared;
         if to == shared.config.id {
-            shared.inbox.put(to, notification.clone(), true);
+            shared.inbox.put(to, notification.clone(), Listing::Listed);
             return;
         }
 
-        let is_listed = shared.configs.lock().is_listed(to);
-        let has_to_dial = shared.peers.lock().post(to, frame(notification), is_listed);
+        let listing = shared.configs.lock().listing(to);
+        let has_to_dial = shared.peers.lock().post(to, frame(notification), listing);
         if has_to_dial {
             dial::dial_configured(shared.clone(), to);
         }
@@ -261,10 +261,10 @@ impl Shared {
         stream: PeerStream,
         read_ahead: BytesMut,
     ) {
-        let is_listed = self.configs.lock().is_listed(peer);
+        let listing = self.configs.lock().listing(peer);
         let (worker, is_back) = {
             let mut peers = self.peers.lock();
-            let worker = peers.begin_connection(peer, is_listed);
+            let worker = peers.begin_connection(peer, listing);
             (worker, peers.trouble(peer).is_some_and(RepeatFilter::clear))
         };
         if is_back {
@@ -290,6 +290,14 @@ impl ElectionAddresses {
 
     fn is_listed(&self, id: ServerId) -> bool {
         self.addresses.contains_key(&id)
+    }
+
+    fn listing(&self, id: ServerId) -> Listing {
+        if self.is_listed(id) {
+            Listing::Listed
+        } else {
+            Listing::Unlisted
+        }
     }
 }
 

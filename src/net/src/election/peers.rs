@@ -14,6 +14,13 @@ use tokio::sync::Notify;
 /// the limit, the oldest connection is evicted.
 pub(crate) const UNLISTED_MAX: usize = 128;
 
+/// Whether a server is in the committed or the last seen configuration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Listing {
+    Listed,
+    Unlisted,
+}
+
 pub(super) struct Peers {
     id: ServerId,
     slots: BTreeMap<ServerId, Slot>,
@@ -29,8 +36,8 @@ struct Slot {
     /// The last message sent. Resent after a reconnect, in case of loss.
     last: Option<Bytes>,
     worker: Option<Worker>,
-    is_dialled: bool,
-    is_tried: bool,
+    is_dialling: bool,
+    has_retry_task: bool,
     /// The latest connection of this peer has brought only a greeting.
     is_silent: bool,
     /// A listed member keeps its slot even without a connection.
@@ -79,7 +86,8 @@ impl Peers {
     }
 
     /// Queues a message for a server. Returns true if the caller has to dial.
-    pub(super) fn post(&mut self, to: ServerId, frame: Bytes, is_listed: bool) -> bool {
+    pub(super) fn post(&mut self, to: ServerId, frame: Bytes, listing: Listing) -> bool {
+        let is_listed = listing == Listing::Listed;
         if !is_listed && !self.slots.contains_key(&to) {
             return false;
         }
@@ -121,32 +129,38 @@ impl Peers {
     }
 
     /// Returns true if the caller may dial: there is no connection, and no other dial in progress.
-    pub(super) fn begin_dial(&mut self, peer: ServerId, is_listed: bool) -> bool {
-        let Some(slot) = self.slot_for(peer, is_listed) else {
+    pub(super) fn begin_dial(&mut self, peer: ServerId, listing: Listing) -> bool {
+        let Some(slot) = self.slot_for(peer, listing) else {
             return false;
         };
-        let is_needed = !slot.is_dialled && slot.worker.is_none();
-        slot.is_dialled |= is_needed;
+        let is_needed = !slot.is_dialling && slot.worker.is_none();
+        slot.is_dialling |= is_needed;
         is_needed
     }
 
     /// Returns true if no retry task exists for this server yet. One is enough.
-    pub(super) fn begin_trying(&mut self, peer: ServerId) -> bool {
+    pub(super) fn begin_retries(&mut self, peer: ServerId) -> bool {
         let slot = self.slots.get_mut(&peer);
-        slot.is_some_and(|slot| !std::mem::replace(&mut slot.is_tried, true))
+        slot.is_some_and(|slot| !std::mem::replace(&mut slot.has_retry_task, true))
     }
 
-    pub(super) fn end_trying(&mut self, peer: ServerId) {
+    pub(super) fn end_retries(&mut self, peer: ServerId) {
         if let Some(slot) = self.slots.get_mut(&peer) {
-            slot.is_tried = false;
+            slot.has_retry_task = false;
         }
     }
 
-    /// Notes whether the peer's latest connection has brought only a greeting, and returns the
-    /// previous note.
-    pub(super) fn mark_silent(&mut self, peer: ServerId, is_silent: bool) -> bool {
+    /// Notes that the peer's latest connection has brought only a greeting. Returns whether that
+    /// was already noted.
+    pub(super) fn mark_silent(&mut self, peer: ServerId) -> bool {
         let slot = self.slots.get_mut(&peer);
-        slot.is_some_and(|slot| std::mem::replace(&mut slot.is_silent, is_silent))
+        slot.is_some_and(|slot| std::mem::replace(&mut slot.is_silent, true))
+    }
+
+    pub(super) fn clear_silent(&mut self, peer: ServerId) {
+        if let Some(slot) = self.slots.get_mut(&peer) {
+            slot.is_silent = false;
+        }
     }
 
     /// The filter for log messages about this peer's reachability.
@@ -156,7 +170,7 @@ impl Peers {
 
     pub(super) fn end_dial(&mut self, peer: ServerId) {
         if let Some(slot) = self.slots.get_mut(&peer) {
-            slot.is_dialled = false;
+            slot.is_dialling = false;
         }
         self.forget_if_unused(peer);
     }
@@ -181,7 +195,7 @@ impl Peers {
 
     /// Registers a connection, replacing any older one. If no message is pending, the last one is
     /// resent.
-    pub(super) fn begin_connection(&mut self, peer: ServerId, is_listed: bool) -> Option<Worker> {
+    pub(super) fn begin_connection(&mut self, peer: ServerId, listing: Listing) -> Option<Worker> {
         self.connections += 1;
         let worker = Worker {
             number: self.connections,
@@ -189,7 +203,7 @@ impl Peers {
             stop: Arc::new(Notify::new()),
         };
 
-        let slot = self.slot_for(peer, is_listed)?;
+        let slot = self.slot_for(peer, listing)?;
         if slot.waiting.is_none() {
             slot.waiting = slot.last.clone();
         }
@@ -223,11 +237,12 @@ impl Peers {
 
     /// Returns `None` if the limit on unlisted servers is reached and none can be evicted, because
     /// all are being dialled.
-    fn slot_for(&mut self, peer: ServerId, is_listed: bool) -> Option<&mut Slot> {
+    fn slot_for(&mut self, peer: ServerId, listing: Listing) -> Option<&mut Slot> {
+        let is_listed = listing == Listing::Listed;
         if !is_listed && !self.slots.contains_key(&peer) {
             let unlisted = self.slots.iter().filter(|(_, slot)| !slot.is_listed);
             if unlisted.clone().count() >= UNLISTED_MAX {
-                let idle = unlisted.filter(|(_, slot)| !slot.is_dialled);
+                let idle = unlisted.filter(|(_, slot)| !slot.is_dialling);
                 let connected = idle.filter_map(|(id, slot)| Some((*id, slot.worker.clone()?)));
                 let (oldest, worker) = connected.min_by_key(|(_, worker)| worker.number)?;
                 worker.stop.notify_one();
@@ -241,7 +256,7 @@ impl Peers {
     }
 
     fn forget_if_unused(&mut self, peer: ServerId) {
-        let is_unused = |slot: &Slot| !slot.is_listed && !slot.is_dialled && slot.worker.is_none();
+        let is_unused = |slot: &Slot| !slot.is_listed && !slot.is_dialling && slot.worker.is_none();
         if self.slots.get(&peer).is_some_and(is_unused) {
             self.slots.remove(&peer);
         }
@@ -263,10 +278,13 @@ mod tests {
     #[test]
     fn only_the_newest_message_waits() {
         let mut peers = Peers::new(ME);
-        assert!(peers.post(PEER, frame(1), true));
-        assert!(peers.post(PEER, frame(2), true));
-        let worker = peers.begin_connection(PEER, true).unwrap();
-        assert!(!peers.post(PEER, frame(3), true), "there is a connection");
+        assert!(peers.post(PEER, frame(1), Listing::Listed));
+        assert!(peers.post(PEER, frame(2), Listing::Listed));
+        let worker = peers.begin_connection(PEER, Listing::Listed).unwrap();
+        assert!(
+            !peers.post(PEER, frame(3), Listing::Listed),
+            "there is a connection"
+        );
         assert_eq!(peers.next_frame(PEER, &worker), Some(frame(3)));
         assert_eq!(peers.next_frame(PEER, &worker), None);
     }
@@ -274,18 +292,18 @@ mod tests {
     #[test]
     fn a_new_connection_repeats_the_last_message() {
         let mut peers = Peers::new(ME);
-        peers.post(PEER, frame(1), true);
-        let first = peers.begin_connection(PEER, true).unwrap();
+        peers.post(PEER, frame(1), Listing::Listed);
+        let first = peers.begin_connection(PEER, Listing::Listed).unwrap();
         peers.next_frame(PEER, &first);
-        let second = peers.begin_connection(PEER, true).unwrap();
+        let second = peers.begin_connection(PEER, Listing::Listed).unwrap();
         assert_eq!(peers.next_frame(PEER, &first), None, "it was replaced");
         assert_eq!(peers.next_frame(PEER, &second), Some(frame(1)));
         // Closing the first connection does not affect the second.
         peers.end_connection(PEER, &first);
-        assert!(!peers.post(PEER, frame(2), true));
+        assert!(!peers.post(PEER, frame(2), Listing::Listed));
         peers.end_connection(PEER, &second);
-        assert!(peers.post(PEER, frame(3), true));
-        let third = peers.begin_connection(PEER, true).unwrap();
+        assert!(peers.post(PEER, frame(3), Listing::Listed));
+        let third = peers.begin_connection(PEER, Listing::Listed).unwrap();
         assert_eq!(
             peers.next_frame(PEER, &third),
             Some(frame(3)),
@@ -297,47 +315,47 @@ mod tests {
     fn old_messages_are_not_resent_after_a_membership_change() {
         let mut peers = Peers::new(ME);
         let hears = |peers: &mut Peers| {
-            let worker = peers.begin_connection(PEER, false).unwrap();
+            let worker = peers.begin_connection(PEER, Listing::Unlisted).unwrap();
             let heard = peers.next_frame(PEER, &worker);
             peers.end_connection(PEER, &worker);
             heard
         };
-        peers.post(PEER, frame(1), true);
+        peers.post(PEER, frame(1), Listing::Listed);
         assert_eq!(hears(&mut peers), Some(frame(1)));
         assert_eq!(hears(&mut peers), Some(frame(1)));
         peers.drop_stale_messages();
         assert_eq!(hears(&mut peers), None);
-        peers.post(PEER, frame(2), true);
+        peers.post(PEER, frame(2), Listing::Listed);
         peers.drop_stale_messages();
         assert_eq!(hears(&mut peers), None, "nor what waited for it");
-        peers.post(PEER, frame(3), true);
+        peers.post(PEER, frame(3), Listing::Listed);
         assert_eq!(hears(&mut peers), Some(frame(3)));
     }
 
     #[test]
     fn disconnect_makes_the_next_message_dial() {
         let mut peers = Peers::new(ME);
-        peers.post(PEER, frame(1), true);
-        let first = peers.begin_connection(PEER, true).unwrap();
+        peers.post(PEER, frame(1), Listing::Listed);
+        let first = peers.begin_connection(PEER, Listing::Listed).unwrap();
         peers.next_frame(PEER, &first);
         peers.disconnect(PEER);
-        let second = peers.begin_connection(PEER, true).unwrap();
+        let second = peers.begin_connection(PEER, Listing::Listed).unwrap();
         assert_eq!(peers.next_frame(PEER, &second), None);
         peers.disconnect(PEER);
-        assert!(peers.post(PEER, frame(2), true));
+        assert!(peers.post(PEER, frame(2), Listing::Listed));
     }
 
     #[test]
     fn one_attempt_at_a_time() {
         let mut peers = Peers::new(ME);
-        peers.post(PEER, frame(1), true);
-        assert!(peers.begin_dial(PEER, true));
-        assert!(!peers.begin_dial(PEER, true));
+        peers.post(PEER, frame(1), Listing::Listed);
+        assert!(peers.begin_dial(PEER, Listing::Listed));
+        assert!(!peers.begin_dial(PEER, Listing::Listed));
         peers.end_dial(PEER);
-        assert!(peers.begin_dial(PEER, true));
-        peers.begin_connection(PEER, true).unwrap();
+        assert!(peers.begin_dial(PEER, Listing::Listed));
+        peers.begin_connection(PEER, Listing::Listed).unwrap();
         peers.end_dial(PEER);
-        assert!(!peers.begin_dial(PEER, true), "it is connected");
+        assert!(!peers.begin_dial(PEER, Listing::Listed), "it is connected");
     }
 
     #[test]
@@ -354,20 +372,20 @@ mod tests {
     fn a_smaller_server_that_dials_has_lost_its_connection() {
         let mut peers = Peers::new(ME);
         let smaller = ServerId(4);
-        peers.begin_connection(smaller, true).unwrap();
-        assert!(!peers.begin_dial(smaller, true));
+        peers.begin_connection(smaller, Listing::Listed).unwrap();
+        assert!(!peers.begin_dial(smaller, Listing::Listed));
         peers.break_tie(smaller);
-        assert!(peers.begin_dial(smaller, true));
+        assert!(peers.begin_dial(smaller, Listing::Listed));
     }
 
     #[test]
     fn unlisted_servers_get_messages_only_while_connected() {
         let mut peers = Peers::new(ME);
         let stranger = ServerId(99);
-        assert!(!peers.post(stranger, frame(1), false));
-        let worker = peers.begin_connection(stranger, false).unwrap();
+        assert!(!peers.post(stranger, frame(1), Listing::Unlisted));
+        let worker = peers.begin_connection(stranger, Listing::Unlisted).unwrap();
         assert_eq!(peers.next_frame(stranger, &worker), None);
-        peers.post(stranger, frame(2), false);
+        peers.post(stranger, frame(2), Listing::Unlisted);
         assert_eq!(peers.next_frame(stranger, &worker), Some(frame(2)));
         peers.end_connection(stranger, &worker);
         assert!(peers.slots.is_empty());
@@ -376,16 +394,24 @@ mod tests {
     #[test]
     fn unlisted_servers_evict_each_other_but_not_members() {
         let mut peers = Peers::new(ME);
-        peers.post(PEER, frame(1), true);
-        peers.begin_connection(PEER, true).unwrap();
+        peers.post(PEER, frame(1), Listing::Listed);
+        peers.begin_connection(PEER, Listing::Listed).unwrap();
         let unlisted = 2 * UNLISTED_MAX as i64;
         for id in 0..unlisted {
-            assert!(peers.begin_connection(ServerId(1000 + id), false).is_some());
+            assert!(
+                peers
+                    .begin_connection(ServerId(1000 + id), Listing::Unlisted)
+                    .is_some()
+            );
         }
         let last = peers.slots.keys().next_back();
         assert_eq!(last, Some(&ServerId(1000 + unlisted - 1)));
         assert_eq!(peers.slots.len(), UNLISTED_MAX + 1);
         assert!(peers.slots.contains_key(&PEER));
-        assert!(peers.begin_connection(ServerId(1), true).is_some());
+        assert!(
+            peers
+                .begin_connection(ServerId(1), Listing::Listed)
+                .is_some()
+        );
     }
 }

@@ -187,7 +187,8 @@ pub(super) async fn answer_rehearsal(
     let rest = read.strip_prefix(&QUESTION);
     let rest = rest.ok_or_else(|| io::Error::other("the query is not understood"))?;
     if let Some(auth) = &next.auth {
-        auth.ask_quietly(&mut stream, rest.into(), remote).await?;
+        auth.authenticate_peer_quietly(&mut stream, rest.into(), remote)
+            .await?;
     }
 
     stream.write_all(ACCEPTED.as_bytes()).await?;

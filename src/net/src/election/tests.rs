@@ -189,7 +189,9 @@ async fn dial_back_to_an_unlisted_member_is_authenticated() {
     while Greeting::decode(&mut bytes).unwrap().is_none() {
         assert_ne!(back.read_buf(&mut bytes).await.unwrap(), 0);
     }
-    auth.ask(&mut back, bytes, remote).await.unwrap();
+    auth.authenticate_peer(&mut back, bytes, remote)
+        .await
+        .unwrap();
 }
 
 #[tokio::test]

@@ -53,7 +53,7 @@ impl Head {
 
         Ok(Head {
             method: request.method().clone(),
-            path: decode(path, false).ok_or(StatusCode::BAD_REQUEST)?,
+            path: decode(path, UrlPart::Path).ok_or(StatusCode::BAD_REQUEST)?,
             arguments: arguments(query).ok_or(StatusCode::BAD_REQUEST)?,
             query: query.to_owned(),
             headers: texts.collect(),
@@ -80,8 +80,15 @@ fn text(value: &HeaderValue) -> String {
     str::from_utf8(bytes).map_or_else(latin1, str::to_owned)
 }
 
+/// The part of a URL that a text comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UrlPart {
+    Path,
+    Query,
+}
+
 /// Percent-decodes `text`. In a query, `+` is a space.
-pub fn decode(text: &str, is_query: bool) -> Option<String> {
+pub fn decode(text: &str, part: UrlPart) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.bytes();
     while let Some(byte) = rest.next() {
@@ -90,7 +97,7 @@ pub fn decode(text: &str, is_query: bool) -> Option<String> {
                 let mut digit = || char::from(rest.next()?).to_digit(16);
                 (digit()? * 16 + digit()?) as u8
             }
-            b'+' if is_query => b' ',
+            b'+' if part == UrlPart::Query => b' ',
             other => other,
         });
     }
@@ -102,8 +109,8 @@ fn arguments(query: &str) -> Option<HashMap<String, String>> {
     let mut arguments = HashMap::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let name = decode(name, true)?;
-        let value = decode(value, true)?;
+        let name = decode(name, UrlPart::Query)?;
+        let value = decode(value, UrlPart::Query)?;
         arguments.entry(name).or_insert(value);
     }
     Some(arguments)
@@ -116,7 +123,7 @@ fn arguments(query: &str) -> Option<HashMap<String, String>> {
 ///   a `Transfer-Encoding`, and closes the connection after the response, as RFC 9112 allows.
 /// - The request line may contain quotes and angle brackets, which `curl` sends as typed. Hyper
 ///   refuses them.
-pub(super) fn like_jetty(input: &[u8]) -> Vec<u8> {
+pub(super) fn rewrite_like_jetty(input: &[u8]) -> Vec<u8> {
     const MALFORMED: &[u8] = b"\0";
 
     let text = String::from_utf8_lossy(input).to_ascii_lowercase();

@@ -220,7 +220,9 @@ impl HttpPort {
         let chain = stream.peer_certificates().unwrap_or_default();
         let connection = Connection {
             port: self,
-            certificates: slot.wait(limit, self.of_user(chain, remote)).await?,
+            certificates: slot
+                .wait(limit, self.check_user_chain(chain, remote))
+                .await?,
             stream,
             slot,
             remote,
@@ -229,7 +231,7 @@ impl HttpPort {
     }
 
     /// Returns the chain if it identifies a user, otherwise an empty one.
-    async fn of_user(
+    async fn check_user_chain(
         &self,
         chain: Vec<CertificateDer<'static>>,
         remote: SocketAddr,
@@ -313,7 +315,7 @@ async fn run_hyper(
 
 /// Returns the extensions that make hyper send these header names as they are spelled: scripts
 /// search for Java's `last_zxid`. Hyper only creates such extensions while parsing a request.
-async fn spelling(headers: &[(&str, String)]) -> hyper::http::Extensions {
+async fn header_case_extensions(headers: &[(&str, String)]) -> hyper::http::Extensions {
     let lines = String::from_iter(headers.iter().map(|(name, _)| format!("{name}:\n")));
     let request = format!("GET / HTTP/1.0\n{lines}\n");
 
@@ -336,7 +338,7 @@ async fn spelling(headers: &[(&str, String)]) -> hyper::http::Extensions {
 async fn forward(mut stream: PeerStream, mut pipe: DuplexStream) -> io::Result<u64> {
     let mut first = Vec::with_capacity(HEAD_BYTES_MAX);
     stream.read_buf(&mut first).await?;
-    pipe.write_all(&head::like_jetty(&first)).await?;
+    pipe.write_all(&head::rewrite_like_jetty(&first)).await?;
     tokio::io::copy(&mut stream, &mut pipe).await
 }
 
@@ -421,7 +423,7 @@ impl Connection<'_> {
 
         let (mut output, content) = Channel::new(1);
         let mut message = builder.body(content).map_err(io::Error::other)?;
-        *message.extensions_mut() = spelling(&response.headers).await;
+        *message.extensions_mut() = header_case_extensions(&response.headers).await;
         // If hyper has ended, the next wait notices.
         let _ = responder.send(message);
 

@@ -125,7 +125,7 @@ impl PeerAuth {
 
     /// Authenticates the peer after accepting. `read` holds bytes that were already read. Returns
     /// any bytes that follow the exchange.
-    pub async fn ask(
+    pub async fn authenticate_peer(
         &self,
         stream: &mut impl Stream,
         mut read: BytesMut,
@@ -147,8 +147,8 @@ impl PeerAuth {
         Ok(read)
     }
 
-    /// As [`PeerAuth::ask`], without a line in the log.
-    pub(crate) async fn ask_quietly(
+    /// As [`PeerAuth::authenticate_peer`], without a line in the log.
+    pub(crate) async fn authenticate_peer_quietly(
         &self,
         stream: &mut impl Stream,
         mut read: BytesMut,

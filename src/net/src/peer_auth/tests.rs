@@ -28,7 +28,9 @@ async fn meet(dialler: &PeerAuth, listener: &PeerAuth) -> (io::Result<()>, io::R
         near.write_all(HELLO).await
     };
     let accept = async move {
-        let mut read = listener.ask(&mut far, BytesMut::new(), REMOTE).await?;
+        let mut read = listener
+            .authenticate_peer(&mut far, BytesMut::new(), REMOTE)
+            .await?;
         while far.read_buf(&mut read).await? > 0 {}
         io::Result::Ok(read.to_vec())
     };
@@ -99,7 +101,9 @@ async fn early_eof_counts_as_unauthenticated() {
         let (mut near, mut far): (DuplexStream, DuplexStream) = tokio::io::duplex(64);
         near.write_all(sent).await.unwrap();
         drop(near);
-        listener.ask(&mut far, BytesMut::new(), REMOTE).await
+        listener
+            .authenticate_peer(&mut far, BytesMut::new(), REMOTE)
+            .await
     }
     let magic = QuorumAuthPacket::MAGIC.to_be_bytes();
     assert_eq!(ask(&member("a", "b", false), b"").await.unwrap(), b""[..]);
@@ -118,7 +122,10 @@ async fn read_ahead_bytes_are_preserved() {
     let (_near, mut far) = tokio::io::duplex(64);
     let read = BytesMut::from(&b"frames of the dialler"[..]);
     assert_eq!(
-        listener.ask(&mut far, read.clone(), REMOTE).await.unwrap(),
+        listener
+            .authenticate_peer(&mut far, read.clone(), REMOTE)
+            .await
+            .unwrap(),
         read
     );
 }
@@ -159,7 +166,9 @@ async fn bytes_right_after_the_exchange_reach_the_dialler() {
     let one = member("test", "secret", true);
     let (mut near, mut far) = tokio::io::duplex(1 << 16);
     let accept = async {
-        one.ask(&mut far, BytesMut::new(), REMOTE).await.unwrap();
+        one.authenticate_peer(&mut far, BytesMut::new(), REMOTE)
+            .await
+            .unwrap();
         far.write_all(HELLO).await.unwrap();
         drop(far);
     };

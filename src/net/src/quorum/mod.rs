@@ -177,7 +177,7 @@ impl Link {
     /// Queues the packet that `put` encodes at low priority, for client requests forwarded to the
     /// leader. There may be many, and they must not delay the pings and acknowledgements. Requests
     /// keep their order.
-    pub fn ask(&self, put: impl FnOnce(&mut BytesMut)) {
+    pub fn send_request(&self, put: impl FnOnce(&mut BytesMut)) {
         self.queue.lock().push_request(put);
     }
 
@@ -651,7 +651,7 @@ pub async fn listen(
     family: PreferredFamily,
 ) -> io::Result<Listener> {
     let host = if on_all { "0.0.0.0" } else { host };
-    crate::listener::for_members(&crate::names::look_up(host, port).await?, family)
+    crate::listener::bind_for_members(&crate::names::look_up(host, port).await?, family)
 }
 
 /// Connection limits shared by all quorum listeners.

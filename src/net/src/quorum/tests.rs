@@ -569,7 +569,7 @@ fn pings_overtake_forwarded_requests() {
             for zxid in 0..ASKED {
                 let asked =
                     QuorumPacket::with_data(PacketKind::REQUEST, Zxid(zxid), vec![0; 100_000]);
-                link.ask(|out| asked.encode(out));
+                link.send_request(|out| asked.encode(out));
                 link.flush();
             }
             link.send(&QuorumPacket::new(PacketKind::PING, Zxid(-1)));

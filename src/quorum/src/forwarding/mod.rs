@@ -77,14 +77,16 @@ impl Forward for Forwarding {
         let ids: SmallVec<proto::Id<'_>, 4> = ids.iter().map(|id| id.to_wire()).collect();
 
         if let Some(link) = self.route.read().link() {
-            link.ask(|out| ForwardedRequest::put(out, joined_at, session, cxid, op, body, &ids));
+            link.send_request(|out| {
+                ForwardedRequest::put(out, joined_at, session, cxid, op, body, &ids)
+            });
         }
     }
 
     fn revalidate(&self, request: Revalidate) {
         let packet = request.to_packet();
         if let Some(link) = self.route.read().link() {
-            link.ask(|out| packet.encode(out));
+            link.send_request(|out| packet.encode(out));
         }
     }
 
@@ -208,7 +210,7 @@ impl Forwarding {
         let taken = match upstream {
             Some(upstream) if upstream.id != link.id => {
                 let pass_on = |packet: &QuorumPacket| {
-                    let send = || upstream.ask(|out| packet.encode(out));
+                    let send = || upstream.send_request(|out| packet.encode(out));
                     self.replica.forward_for_observer(link.id, packet, &send)
                 };
                 let passed = packets.iter().try_for_each(pass_on);

@@ -135,7 +135,9 @@ impl Links {
         let mut stream = self.settings.security.accepted(stream).await?;
         let mut received = BytesMut::new();
         if let Some(auth) = &self.settings.auth {
-            received = auth.ask(&mut stream, received, remote).await?;
+            received = auth
+                .authenticate_peer(&mut stream, received, remote)
+                .await?;
         }
 
         if received.is_empty() && stream.read_buf(&mut received).await? == 0 {

@@ -110,7 +110,7 @@ mod tests {
 
     use config::Config;
     use net::fair_semaphore::FairSemaphore;
-    use net::listener::{BACKLOG, bind};
+    use net::listener::{BACKLOG, Keepalive, bind};
     use net::{Detection, FourLetterHandler};
     use pipeline::testing::Rig;
     use proto::four_letter::Command;
@@ -138,7 +138,7 @@ mod tests {
     #[tokio::test]
     async fn accept_loop_yields_during_a_connection_burst() -> io::Result<()> {
         const RUSH: usize = 4 * ACCEPTED_AT_ONCE;
-        let listener = bind((Ipv4Addr::LOCALHOST, 0).into(), BACKLOG, false)?;
+        let listener = bind((Ipv4Addr::LOCALHOST, 0).into(), BACKLOG, Keepalive::Off)?;
         let address = listener.local_addr()?.as_socket();
         let address = address.expect("it is one of the loopback interface");
         let rush: io::Result<Vec<_>> = (0..RUSH).map(|_| TcpStream::connect(address)).collect();

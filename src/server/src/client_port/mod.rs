@@ -21,7 +21,7 @@ use base::java_text;
 use base::locks::Mutex;
 use config::Config;
 use net::FourLetterHandler;
-use net::listener::{self, BACKLOG, PerFamily};
+use net::listener::{self, BACKLOG, Keepalive, PerFamily};
 use pipeline::Pipeline;
 use proto::membership::{HostText, ListenAddress, ServerLine, with_zone};
 use quorum::Listeners;
@@ -213,7 +213,12 @@ impl ClientPort {
     }
 
     fn bind(&self, name: &ListenAddress, address: SocketAddr) -> io::Result<Bound> {
-        let listener = listener::bind(address, self.backlog, self.keepalive)?;
+        let keepalive = if self.keepalive {
+            Keepalive::On
+        } else {
+            Keepalive::Off
+        };
+        let listener = listener::bind(address, self.backlog, keepalive)?;
         let address = listener.local_addr()?.as_socket().unwrap_or(address);
 
         // Testcontainers set-ups wait for exactly this line of Java's.

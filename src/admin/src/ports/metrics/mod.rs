@@ -224,7 +224,7 @@ impl Site for Scrapes {
 fn wanted(query: &str) -> Vec<String> {
     let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
     let named = pairs.filter_map(|(name, value)| {
-        let decode = |text| net::http::head::decode(text, true);
+        let decode = |text| net::http::head::decode(text, net::http::head::UrlPart::Query);
         if decode(name)? != "name[]" {
             return None;
         }

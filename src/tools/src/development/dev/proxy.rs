@@ -10,7 +10,7 @@ use std::time::Duration;
 use base::ids::SessionId;
 use datatree::ops::{self, Write};
 use jute::frame::{self, HEADER_LEN};
-use net::listener::{self, ACCEPT_RETRY, BACKLOG};
+use net::listener::{self, ACCEPT_RETRY, BACKLOG, Keepalive};
 use proto::client::{ConnectRequest, ConnectResponse, ReplyHeader, RequestHeader};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
@@ -86,7 +86,7 @@ impl Proxy {
     }
 
     pub(super) fn bind(port: u16) -> io::Result<TcpListener> {
-        let socket = listener::bind((Ipv4Addr::LOCALHOST, port).into(), BACKLOG, false)?;
+        let socket = listener::bind((Ipv4Addr::LOCALHOST, port).into(), BACKLOG, Keepalive::Off)?;
         TcpListener::from_std(socket.into())
     }
 
