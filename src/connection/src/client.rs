@@ -77,8 +77,8 @@ pub struct Oversized {
 pub(crate) struct Waits {
     /// Why the request at the front of the receive buffer waits, and since when.
     pub input: Option<(Cause, Instant)>,
-    /// The bytes sent when the socket was last found full, and when that was. No time once the
-    /// stall is recorded.
+    /// The bytes sent when the socket was last found full, and when that was. The time is `None`
+    /// once the stall is recorded.
     pub output: (u64, Option<Instant>),
 }
 
@@ -90,9 +90,9 @@ pub struct ClientState {
     lifecycle: Lifecycle,
     /// The first known reason for the connection's end.
     end_reason: Option<ConnectionState>,
-    /// Set until the connect request has its response.
+    /// The connect request, until that request has a response.
     handshake: Option<Box<PendingHandshake>>,
-    /// Set before the connection is established, and never replaced.
+    /// The connection's session. Set before the connection is established, and never replaced.
     session: Option<Arc<Session>>,
     /// The session's previous connection, until this connection has closed it.
     replaces: Option<ConnId>,
@@ -101,13 +101,14 @@ pub struct ClientState {
     /// A response has carried this server's zxid. Until then, responses to setWatches repeat
     /// `zxid_seen`.
     has_sent_zxid: bool,
-    /// Only grows, and not beyond [`IDS_BYTES_MAX`].
+    /// The authenticated identities. The list only grows, and not beyond [`IDS_BYTES_MAX`].
     ids: Arc<[Id]>,
-    /// Set while the task is waiting for something other than its socket.
+    /// Why the connection's next request waits. Set while the task is waiting for something other
+    /// than the socket.
     blocked: Option<Blocked>,
     /// Since when the gate is known to have held the connection for lack of a lease.
     lease_lapsed_at: Option<SessionTime>,
-    /// Set while memory is reserved for a large request.
+    /// The progress of a large request. Set while memory is reserved for that request.
     transfer: Option<Transfer>,
     waker: Option<Waker>,
     pub(crate) waits: Waits,
@@ -262,6 +263,7 @@ impl Client {
         self.sink.is_secure()
     }
 
+    /// The number of requests whose responses are pending.
     pub fn queued(&self) -> usize {
         self.state.lock().queue.len()
     }
@@ -271,7 +273,7 @@ impl Client {
         self.state.lock().set_end_reason(reason);
     }
 
-    /// Like [`Client::close`], at an operator's request.
+    /// Closes the connection like [`Client::close`], and records that an operator asked for that.
     pub fn shed(&self) {
         self.set_end_reason(ConnectionState::Shed);
         self.close();
@@ -314,6 +316,11 @@ impl Client {
 
     /// Tells the connection's task what to do next, and registers its waker. `has_unread`: the task
     /// holds unconsumed input.
+    ///
+    /// First clears a reason for blocking that no longer holds. Then the first of these that
+    /// applies decides: the connection is closed, output is left to send, the gate holds the
+    /// connection, the connection is closing, a handshake waits, or there is backpressure.
+    /// Otherwise the task reads on.
     pub fn next(&self, waker: &Waker, has_unread: bool) -> Next {
         let mut state = self.state.lock();
         if !state.waker.as_ref().is_some_and(|w| w.will_wake(waker)) {
@@ -365,8 +372,8 @@ impl Client {
         next
     }
 
-    /// Sends on after a full socket has become writable. Returns false if the socket filled up
-    /// again.
+    /// Continues sending after a full socket has become writable. Returns false if the socket
+    /// filled up again.
     pub fn flush_rest(&self) -> bool {
         self.state.lock().output.set_writable();
         self.flush();
@@ -387,7 +394,7 @@ impl Client {
         state.output.measure_idle_time(now) >= patience
     }
 
-    /// Records a wait that no batch has run into.
+    /// Records why the connection is blocked, for a wait that the task has found outside a batch.
     pub fn set_blocked(&self, blocked: Blocked) {
         self.state.lock().blocked = Some(blocked);
     }
@@ -414,6 +421,9 @@ impl Client {
 
     /// Whether the client holds input memory and makes no progress, through its own fault. Called
     /// periodically.
+    ///
+    /// While the server makes the connection wait, each call starts the measurement anew. A full
+    /// socket is the client's fault, whatever else the connection waits for.
     pub fn is_transfer_stalled(&self, now: SessionTime) -> bool {
         let state = &mut *self.state.lock();
         let waits_for_server = state.output.status() != SendStatus::Full
@@ -448,6 +458,9 @@ impl Client {
 
     /// Sends pending output, unless another thread is sending or the member's lease has run out.
     /// Wakes the connection's task if output remains.
+    ///
+    /// Kills the connection if a send fails, or if the client has left too much output unread.
+    /// Shuts down the sending side once a closing connection has sent everything.
     pub fn flush(&self) {
         let mut state = self.state.lock();
         if !state.output.begin_flush() && !state.is_closed() {
@@ -564,7 +577,8 @@ impl ClientState {
         self.handshake.is_some()
     }
 
-    /// The handshake, unless it has a response or is with the quorum.
+    /// The handshake that the connection's task must have the pipeline poll. `None` if the
+    /// handshake has a response or waits for the quorum, or if the connection is closing.
     #[inline]
     pub fn waiting_handshake(&self) -> Option<PendingHandshake> {
         let pending = self.handshake.as_deref()?;
@@ -578,8 +592,9 @@ impl ClientState {
         self.wake();
     }
 
-    /// Repeats a handshake that the leader has contested. Closes the connection instead if the
-    /// client may have given up.
+    /// Repeats a handshake that the leader has contested, because the session may have resumed at
+    /// another member after this handshake arrived. Closes the connection instead if the client may
+    /// have given this handshake up.
     pub fn contest_handshake(&mut self) {
         match &mut self.handshake {
             Some(pending) if !pending.may_be_abandoned() => {
@@ -647,18 +662,24 @@ impl ClientState {
         true
     }
 
-    /// The zxid for a response that has no transaction. Java's learners reject a client that has
-    /// seen the start of an epoch without transactions, so that zxid is sent only to a client that
-    /// has already seen it elsewhere.
+    /// Returns the zxid for a response that has no transaction, and records that a zxid was sent.
+    /// That zxid is the last applied one, or the one that the client had seen if that is higher.
+    ///
+    /// Java's learners reject a client that has seen the start of an epoch without transactions,
+    /// such as 0x500000000. So such a zxid is sent only to a client that has already seen it
+    /// elsewhere.
     #[inline]
     pub fn response_zxid(&mut self, tree: &Tree) -> Zxid {
         self.has_sent_zxid = true;
         tree.applied_zxid().max(self.zxid_seen)
     }
 
-    /// The zxid for a response to setWatches. A client that reconnects sends its watches first, in
-    /// several packets. If one is refused, the next attempt must compare that packet's watches with
-    /// the same zxid, so these responses do not advance the client's zxid.
+    /// Returns the zxid for a response to setWatches: the zxid that the client had seen when
+    /// connecting, until another response has carried this server's zxid.
+    ///
+    /// A client that reconnects sends its watches first, in several packets. If one is refused, the
+    /// next attempt must compare that packet's watches with the same zxid, so these responses do
+    /// not advance the client's zxid.
     pub fn set_watches_zxid(&mut self, tree: &Tree) -> Zxid {
         if self.has_sent_zxid {
             self.response_zxid(tree)
@@ -691,13 +712,15 @@ impl ClientState {
         self.waits.input.is_some()
     }
 
-    /// Records that the lease has run out. If the gate holds the connection, returns when that was
-    /// first recorded.
+    /// Records that the lease has run out while the gate holds the connection, and returns when
+    /// that was first recorded. Returns `None`, and records nothing, if the connection is not held.
     pub fn note_lapsed_lease(&mut self, now: SessionTime) -> Option<SessionTime> {
         let is_held = self.blocked == Some(Blocked::Quorum);
         is_held.then(|| *self.lease_lapsed_at.get_or_insert(now))
     }
 
+    /// Whether the connection is blocked through no fault of the client, so that the client's
+    /// silence must not count against the session.
     fn is_kept_waiting(&self) -> bool {
         match self.blocked {
             Some(
@@ -713,6 +736,8 @@ impl ClientState {
         }
     }
 
+    /// Records why the connection is about to end. The first reason wins, and a connection that is
+    /// already closing takes none.
     pub fn set_end_reason(&mut self, reason: ConnectionState) {
         if self.is_open() {
             self.end_reason.get_or_insert(reason);
@@ -733,13 +758,15 @@ impl ClientState {
         self.lifecycle == Lifecycle::Open
     }
 
-    /// False once a frame that closes the connection has been read: later input is ignored.
+    /// Whether the connection accepts further requests. False once a frame that closes the
+    /// connection has been read: later input is ignored.
     #[inline]
     pub fn takes_requests(&self) -> bool {
         self.is_open() && !self.queue.ends_with_close()
     }
 
-    /// Whether the connection's own requests and output allow another request.
+    /// Whether the connection's own requests and output allow another request. Otherwise returns
+    /// what to wait for: the client to read, if no request is queued, or else the queued requests.
     #[inline]
     pub(crate) fn check_backpressure(&self, input: UnreadInput) -> Result<(), Blocked> {
         // Clients almost never send while their session is being created, so usually the task need

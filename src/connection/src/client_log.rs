@@ -34,6 +34,7 @@ pub(crate) struct Disconnects {
     probes: Mutex<Vec<FinProbe>>,
 }
 
+/// A connection of an expired session that waits to see whether the client acknowledges the FIN.
 struct FinProbe {
     client: Arc<Client>,
     entry: ClientLogEntry,
@@ -41,8 +42,12 @@ struct FinProbe {
 }
 
 impl Disconnects {
-    /// Records the end of a connection. Call before its requests are dropped. `shared` returns the
-    /// same client.
+    /// Records the end of a connection in the client log. Call before the connection's requests are
+    /// dropped. `shared` returns the same client in an `Arc`, for a probe to keep.
+    ///
+    /// If the session has expired while connected, the entry says why the client was silent. The
+    /// socket's unsent bytes often show that. If there are none, a FIN is sent as a probe, and
+    /// [`Disconnects::check_probes`] records the outcome.
     pub(crate) fn record(
         &self,
         log: &ClientLog,
@@ -93,7 +98,8 @@ impl Disconnects {
         log_expiry_while_connected(log, entry, state);
     }
 
-    /// Records the outcome of the probes that have one. Call about once a second.
+    /// Records the outcome of the probes that have one. Call about once a second. An acknowledged
+    /// FIN means that the client's process is frozen, and a timeout that the client is unreachable.
     pub(crate) fn check_probes(&self, log: &ClientLog, now: SessionTime) {
         let probes = std::mem::take(&mut *self.probes.lock());
         for probe in probes {
@@ -108,6 +114,7 @@ impl Disconnects {
     }
 }
 
+/// Logs the expiry of a connected session, with `state` as the reason for the client's silence.
 fn log_expiry_while_connected(log: &ClientLog, mut entry: ClientLogEntry, state: ConnectionState) {
     if let ClientEvent::Connection(record) = &mut entry.event {
         record.state = state;

@@ -21,6 +21,7 @@ pub struct ClientStats {
 }
 
 impl ClientStats {
+    /// Counts `count` responses, each of which took `latency_ms`.
     #[inline]
     pub fn record_response(&self, count: u64, latency_ms: i64, zxid: Zxid, now: SessionTime) {
         self.sent.fetch_add(count, Ordering::Relaxed);

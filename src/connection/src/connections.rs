@@ -147,8 +147,8 @@ impl Connections {
         !Watches::is_sure_to_admit(&self.watchers.memory, 0)
     }
 
-    /// Evicts watches whose memory the tree has taken. Call after the tree has grown, which can be
-    /// faster than a periodic check notices.
+    /// Enforces the watch budget if the tree's growth has pushed the watches over that budget. Call
+    /// after the tree has grown, which can be faster than a periodic check notices.
     #[inline]
     pub fn evict_displaced_watches(&self) {
         if self.watchers.memory.is_exceeded() {
@@ -248,8 +248,8 @@ impl Connections {
         }
     }
 
-    /// Charges work beyond the estimate for a read that arrived at `arrived_at`. Returns false if the
-    /// read's connection must be closed.
+    /// Charges `more` bytes of work beyond a queued read's estimate to the server-wide limit.
+    /// Returns false if the limit is exceeded, and the read's connection must be closed.
     #[cold]
     pub fn try_charge_overrun(&self, more: usize, arrived_at: Instant) -> bool {
         let fits = self.overruns.lock().add(more, arrived_at) <= OVERRUNS_BYTES_MAX;
@@ -257,6 +257,7 @@ impl Connections {
         fits
     }
 
+    /// Whether the last [`Connections::try_charge_overrun`] exceeded the limit.
     #[inline]
     pub fn is_overrun(&self) -> bool {
         self.is_overrun.load(Ordering::Relaxed)
@@ -271,6 +272,7 @@ impl Connections {
         }
     }
 
+    /// Closes connections with much unsent output, oldest output first, until the budget is met.
     #[cold]
     fn evict_slow_readers(&self) {
         self.output.evict(|conn, bytes_min| {

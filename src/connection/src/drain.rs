@@ -31,7 +31,9 @@ pub struct Drain {
 /// How a drain treats a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DrainClass {
+    /// An ordinary client, which may be sent to another server.
     Movable,
+    /// One of Ferrokeeper's tools, which a drained server still admits.
     Tool,
     /// The client has found no other server.
     Returned,
@@ -53,6 +55,10 @@ impl Drain {
 
     /// Classifies a handshake, or returns `None` if it is refused. Call under the connection's
     /// lock, so that a drain that begins meanwhile does not miss the connection.
+    ///
+    /// A drained server refuses new sessions. A session that resumes is refused once and
+    /// remembered. If that session returns within the timeout that the client asked for, the
+    /// session is admitted as [`DrainClass::Returned`].
     pub fn admit(
         &self,
         request: &ConnectRequest<'_>,
@@ -64,7 +70,9 @@ impl Drain {
             return Some(DrainClass::Tool);
         }
 
-        // A stranger must not use up the owner's return, or push the owner out of `sent_away`.
+        // Only a handshake with the session's password may change `sent_away`. Otherwise anybody
+        // could remove a session's entry by sending that session's id, or clear the map by filling
+        // the map with invented ids. The real client would then be refused a second time.
         if session == SessionId::NONE || !is_password_valid {
             return (!self.is_on()).then_some(DrainClass::Movable);
         }

@@ -32,6 +32,7 @@ pub struct EventCollector {
     hasher: RandomState,
 }
 
+/// The place of one encoded event. The events of an audience form a linked list.
 struct EventSpan {
     /// Offsets in `frames`.
     start: u32,
@@ -115,6 +116,8 @@ impl EventCollector {
         number
     }
 
+    /// Adds an event for an audience. `put_event` encodes the frame, and is not called if nobody in
+    /// the audience may read the znode.
     pub fn push(&mut self, audience: usize, put_event: impl FnOnce(&mut Vec<u8>)) {
         let audience = &mut self.audiences[audience];
         if audience.recipients.is_empty() {
@@ -198,7 +201,8 @@ impl EventCursor {
         self.selection.bytes += self.selection.events as usize * xid64::EXTRA_BYTES;
     }
 
-    /// Copies out the next events.
+    /// Copies out about [`CHUNK_BYTES`] of this connection's next events. Merges the lists of the
+    /// connection's audiences, so that the events keep the order in which they were added.
     pub(crate) fn next_chunk(&mut self) -> Vec<u8> {
         let events = &*self.events;
         let mut out = Vec::with_capacity(self.len().min(CHUNK_BYTES));

@@ -27,7 +27,8 @@ pub struct PendingHandshake {
     pub zxid_seen: Zxid,
     pub terms: SessionTerms,
     pub arrived_at: Instant,
-    /// What this member had applied by then. `None` once the leader has contested the handshake.
+    /// The last zxid that this member had applied when the request arrived. `None` once the leader
+    /// has contested the handshake.
     pub applied: Option<Zxid>,
 }
 

@@ -148,6 +148,7 @@ impl Waiting {
         }
     }
 
+    /// Whether this entry can complete as soon as it is the head of the queue.
     #[inline]
     fn is_ready(&self) -> bool {
         !matches!(
@@ -170,7 +171,8 @@ pub(crate) struct Overrun {
 }
 
 impl Overrun {
-    /// Adds `more` for a read that arrived at `arrived_at`, and returns the total.
+    /// Adds `more` bytes for a read, and returns the total. The total restarts at zero if the read
+    /// arrived after the total began, because that read was not yet queued with the first one.
     pub(crate) fn add(&mut self, more: usize, arrived_at: Instant) -> usize {
         if self.since.is_none_or(|since| arrived_at > since) {
             self.bytes = 0;
@@ -181,6 +183,7 @@ impl Overrun {
     }
 }
 
+/// One connection's requests whose responses are pending, oldest first.
 #[derive(Default)]
 pub struct RequestQueue {
     requests: VecDeque<Waiting>,
@@ -214,6 +217,8 @@ impl RequestQueue {
         self.requests.is_empty()
     }
 
+    /// Whether the queue takes no more requests: the queue is at its limit, is suspended, or waits
+    /// for a job.
     #[inline]
     pub fn is_full(&self) -> bool {
         self.requests.len() >= REQUESTS_MAX
@@ -241,6 +246,7 @@ impl RequestQueue {
         )
     }
 
+    /// Whether a write or a fence is queued.
     pub fn has_writes(&self) -> bool {
         let is_write =
             |request: &Waiting| matches!(request, Waiting::Write { .. } | Waiting::Fence { .. });
@@ -257,6 +263,8 @@ impl RequestQueue {
         self.requests.push_back(request);
     }
 
+    /// Removes the oldest request, and releases its charge and its buffered body. Emptying the
+    /// queue ends a suspension.
     #[inline]
     pub fn pop_front(&mut self) -> Option<Waiting> {
         let request = self.requests.pop_front()?;
@@ -288,6 +296,7 @@ impl RequestQueue {
         self.resend_buffer.extend(body);
     }
 
+    /// Removes the oldest body from the resend buffer, and shrinks a buffer that is mostly empty.
     #[inline]
     fn pop_body(&mut self, bytes: usize) {
         self.resend_buffer.drain(..bytes);
@@ -316,8 +325,8 @@ impl RequestQueue {
         usize::from(self.is_suspended) * self.iter().filter(is_write).count()
     }
 
-    /// The length of the longest request that waits to be resent, and how often the queue was
-    /// resent in vain.
+    /// Returns the length of the longest write or sync that waits to be resent, and how often the
+    /// queue was resent since a request last completed. `None` if nothing waits to be resent.
     pub fn longest_suspended(&self) -> Option<(usize, u8)> {
         if !self.is_suspended {
             return None;
@@ -356,8 +365,12 @@ impl RequestQueue {
         requests
     }
 
-    /// If the oldest write of a suspended queue has this number, marks the syncs before that write
-    /// as complete.
+    /// Marks the syncs before the oldest write as complete, if the queue is suspended and that
+    /// write has the number `write`. Returns whether both hold.
+    ///
+    /// For example, a client sends a sync and then write 7, and the leader fails. The response to
+    /// the sync is lost, but the next leader commits write 7. That transaction was committed after
+    /// the sync arrived, so the sync is complete too.
     pub fn complete_syncs_before(&mut self, write: i32) -> bool {
         let is_write = |request: &Waiting| matches!(request, Waiting::Write { .. });
         let Some(at) = self.requests.iter().position(is_write) else {
@@ -402,8 +415,10 @@ impl RequestQueue {
         true
     }
 
-    /// Returns the bytes to charge for a read of this estimated cost, or `None` if the read is too
-    /// expensive for the applying thread, which may be a link's thread.
+    /// Decides whether a read of this estimated cost may be queued, and returns the bytes to
+    /// charge. Returns `None` if the read is too expensive for the applying thread, which may be a
+    /// link's thread. Also returns `None` if the queued reads would exceed `READ_BYTES_FREE`, and
+    /// admission has no capacity to lend.
     #[inline]
     pub fn admit_read(
         &mut self,
@@ -435,8 +450,8 @@ impl RequestQueue {
         }
     }
 
-    /// Records that a read that arrived at `arrived_at` cost `more` than estimated. Returns true if the
-    /// total is now beyond this connection's allowance.
+    /// Records that a queued read cost `more` bytes than estimated. Returns true if the total is
+    /// now beyond this connection's allowance.
     pub fn charge_overrun(&mut self, more: usize, arrived_at: Instant) -> bool {
         let allowance = match self.borrowed {
             Some(_) => OUT_BYTES_HIGH,

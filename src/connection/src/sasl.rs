@@ -116,6 +116,7 @@ impl SaslSettings {
         stepped.unwrap_or_else(Step::Failed)
     }
 
+    /// Checks the client's response to the DIGEST-MD5 challenge.
     fn verify_digest_md5(
         &self,
         server: digest_md5::Server,
@@ -132,6 +133,8 @@ impl SaslSettings {
         }))
     }
 
+    /// Turns a step of GSSAPI into a challenge, for which `exchange` keeps the state, or into the
+    /// client's identities. `names` maps the principal to a user.
     fn apply_gssapi_step(
         &self,
         step: gssapi::Step,
@@ -162,6 +165,7 @@ impl SaslSettings {
         }))
     }
 
+    /// The identities of an authenticated user: the `sasl` one, and `super` for a super user.
     fn ids_of(&self, user: &str) -> Vec<Id> {
         let mut ids = vec![Id::new(scheme::SASL, user)];
         if self.super_users.iter().any(|one| one == user) {
@@ -183,6 +187,7 @@ impl SaslSettings {
     }
 }
 
+/// Starts a DIGEST-MD5 exchange, and returns the challenge. The first token must be empty.
 fn begin_digest_md5(exchange: &mut Option<Exchange>, token: &[u8]) -> Result<Step, Failure> {
     if !token.is_empty() {
         return Err(Failure::InitialResponse);

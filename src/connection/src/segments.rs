@@ -33,6 +33,7 @@ pub fn free_spare_buffer() {
     SPARE.take();
 }
 
+/// Keeps a buffer as this thread's spare, unless the buffer is unallocated or too large.
 fn recycle(mut buffer: Vec<u8>) {
     if (1..=SPARE_BYTES_MAX).contains(&buffer.capacity()) {
         buffer.clear();
@@ -40,9 +41,10 @@ fn recycle(mut buffer: Vec<u8>) {
     }
 }
 
+/// A queue of unsent bytes: the segments in order, and then the tail.
 #[derive(Default)]
 pub(crate) struct Segments {
-    /// No segment is empty.
+    /// The segments before the tail. No segment is empty.
     queue: VecDeque<Segment>,
     /// The sums of [`Segment::len`] and [`Segment::own_bytes`] over `queue`.
     queued_bytes: usize,
@@ -67,7 +69,7 @@ pub(crate) struct Progress {
 }
 
 impl Segment {
-    /// `None` if the bytes are not contiguous.
+    /// The unsent bytes, or `None` if they are not contiguous.
     fn as_slice(&self) -> Option<&[u8]> {
         match self {
             Segment::Owned(buffer, start) => Some(&buffer[*start..]),
@@ -84,6 +86,7 @@ impl Segment {
         }
     }
 
+    /// The memory of this segment that no other connection shares.
     #[inline]
     fn own_bytes(&self) -> usize {
         match self {
@@ -113,6 +116,7 @@ impl Segments {
         self.queue.capacity() * size_of::<Segment>() + self.queued_own_bytes + self.tail.capacity()
     }
 
+    /// The charged memory that these segments keep alive, including shared values and events.
     pub(super) fn retained_bytes(&self) -> usize {
         let shared = self.queue.iter().map(|segment| match segment {
             Segment::Owned(..) => 0,
@@ -135,7 +139,8 @@ impl Segments {
         }
     }
 
-    /// Inserts values at ascending offsets of the tail.
+    /// Inserts shared values into the tail without copying them. The offsets must ascend. The tail
+    /// becomes segments, which alternate with the values.
     pub(super) fn splice(&mut self, values: impl Iterator<Item = (usize, SharedValue)>) {
         let mut start = 0;
         for (offset, value) in values {
@@ -166,7 +171,8 @@ impl Segments {
         taken
     }
 
-    /// Gives 64-bit xids to the frames that lack them. Shared bytes stay shared.
+    /// Gives 64-bit xids to the frames that lack them. Shared bytes stay shared. The segments at
+    /// the front that an earlier send has widened, and the socket did not accept, stay as they are.
     #[cold]
     pub(super) fn widen(&mut self, xids: &mut Xid64) {
         let mut widened_bytes = std::mem::take(&mut xids.widened_bytes);
@@ -231,6 +237,8 @@ impl Segments {
         Ok(progress)
     }
 
+    /// Sends the leading segments, and the tail if that follows them, with one system call. Stops
+    /// before shared events, and after [`SLICES_MAX`] slices.
     fn send_vectored(&self, sink: &dyn Sink, last: bool) -> io::Result<usize> {
         let tail = (!self.tail.is_empty()).then_some(&self.tail[..]);
         let contiguous = self.queue.iter().map(Segment::as_slice).chain([tail]);

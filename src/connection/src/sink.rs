@@ -5,7 +5,8 @@ use std::io::{self, IoSlice};
 /// A non-blocking output that any thread may write to. After `WouldBlock` the same bytes are
 /// offered again.
 pub trait Sink: Send + Sync {
-    /// `last`: these are the final bytes, and [`Sink::end`] follows.
+    /// Sends as many bytes as the transport accepts now, and returns their number. `last` means
+    /// that these are the final bytes, and that [`Sink::end`] follows.
     fn try_send(&self, bytes: &[u8], last: bool) -> io::Result<usize>;
 
     /// Like [`Sink::try_send`], for the concatenation of `slices`. No slice is empty.

@@ -63,8 +63,11 @@ impl<'a> WaitRecorder<'a> {
         }
     }
 
-    /// Ends and begins waits at the front of the receive buffer. A batch has consumed this much of
-    /// `input`, and the remainder may be blocked.
+    /// Times the wait of the request at the front of the receive buffer. A batch has consumed
+    /// `consumed` bytes of `input`, and the remainder may be blocked.
+    ///
+    /// The current wait ends if the batch has made progress or the cause has changed, and is
+    /// recorded if it was slow. A new wait begins if the remainder is blocked.
     #[cold]
     pub fn record_input(
         &mut self,
@@ -87,6 +90,7 @@ impl<'a> WaitRecorder<'a> {
         }
     }
 
+    /// The cause that the slow log gives for a blocked request. `None` if the wait is not recorded.
     fn input_cause(blocked: Blocked, limits: &FlowLimits) -> Option<Cause> {
         match blocked {
             Blocked::Quorum => Some(Cause::Quorum),
@@ -140,9 +144,12 @@ impl<'a> WaitRecorder<'a> {
         self.record_queued(since, (op, path, txn.len()), Duration::ZERO);
     }
 
-    /// Records the wait of a write or a sync in the request queue, if that was slow. A local disk
-    /// that stalled for half of the time is a sufficient explanation, even on a member: no quorum
-    /// of other disks was faster. `disk_busy`: the age of a log write that has not ended.
+    /// Records the wait of a write or a sync in the request queue, if that was slow. `disk_busy` is
+    /// the age of a log write that has not ended.
+    ///
+    /// The cause is the local disk if that stalled for half of the time. This holds even on a
+    /// member, because no quorum of other disks was faster. Otherwise the cause is the CPU on a
+    /// standalone server, and the quorum on a member.
     pub fn record_queued(&self, since: Instant, request: RequestSummary<'_>, disk_busy: Duration) {
         if !self.is_slow(since) {
             return;
@@ -157,8 +164,8 @@ impl<'a> WaitRecorder<'a> {
         self.record(cause, since, request);
     }
 
-    /// Call periodically. Records a full socket that accepts nothing, with the last operation and
-    /// the unsent bytes.
+    /// Records a full socket that has accepted nothing for too long, with the last operation and
+    /// the unsent bytes. Each stall is recorded once. Call periodically.
     pub fn record_output(&mut self) {
         let output = &self.state.output;
         let (sent_bytes, since) = self.state.waits.output;
@@ -190,6 +197,9 @@ impl<'a> WaitRecorder<'a> {
         Some((header.op, path, bytes))
     }
 
+    /// Adds a slow request to the slow log, unless the connection has no session. A pause of the
+    /// process for more than half of the wait replaces `cause`. A wait for the quorum counts as an
+    /// election if the gate was shut meanwhile.
     #[cold]
     fn record(&self, mut cause: Cause, since: Instant, (op, path, bytes): RequestSummary<'_>) {
         let Some(session) = self.state.session() else {

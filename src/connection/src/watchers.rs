@@ -83,6 +83,7 @@ impl SharedWatchers {
         self.marks.0.load(Ordering::Relaxed)
     }
 
+    /// Moves the watches of all marked queues into the table.
     fn merge(&self, watches: &mut Watches) {
         // Clear the marks first, because a queue may be marked again as soon as it is empty.
         let mut marks = self.marks.0.swap(0, Ordering::Relaxed);
@@ -105,6 +106,9 @@ impl WatchTable for ThreadWatches<'_> {
         change(&mut self.shared.lock().watches);
     }
 
+    /// Sets a watch: in the table if the lock is free, and otherwise in this thread's queue. A
+    /// thread whose queue has watches keeps queueing. Waits for the lock only if the queue is too
+    /// long, or if memory is so short that the watch may be refused.
     fn add(&mut self, conn: ConnId, path: &str, modes: Modes) -> Result<(), Full> {
         let shared = self.shared;
         // A queued watch can no longer be refused.

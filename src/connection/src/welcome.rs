@@ -59,6 +59,7 @@ pub fn welcome(
         .store(OpCode::CREATE_SESSION.0, Ordering::Relaxed);
 }
 
+/// Tells the client that its session has expired, and closes the connection after that response.
 pub fn refuse_session(context: &Context, state: &mut ClientState, terms: SessionTerms) {
     put_response(context, state, None, terms);
     state.finish();

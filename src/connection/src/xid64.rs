@@ -89,7 +89,9 @@ impl Xid64 {
         self.unanswered.capacity() * size_of::<i64>()
     }
 
-    /// Widens the next part of the output. No part ends within a length prefix or an xid.
+    /// Copies the next part of the output, and replaces each frame's alias by the 64-bit xid. A
+    /// frame's body may continue in the next part, but no part ends within a length prefix or an
+    /// xid.
     pub(super) fn widen(&mut self, mut bytes: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(bytes.len() + bytes.len() / 4);
         loop {
@@ -126,6 +128,7 @@ impl Xid64 {
         self.body_bytes_left -= bytes;
     }
 
+    /// Returns the xid behind the alias of a response, and forgets that request and all before it.
     fn xid_of(&mut self, alias: i32) -> i64 {
         if alias == Xid::NOTIFICATION.0 {
             return alias.into();

@@ -16,11 +16,11 @@ use base::memory::Account;
 use super::blocked::Blocked;
 use super::wait_queue::{Position, WaitQueue, wake};
 
-/// The limit on a server with plenty of memory. More would only add latency: this is tens of
-/// milliseconds of disk time.
+/// The limit on the write path's bytes, on a server with plenty of memory. More would only add
+/// latency: this is tens of milliseconds of disk time.
 const BYTES_MAX: usize = 32 << 20;
-/// Allows for the copies of a transaction: in its group, in the log's write buffer, and in the page
-/// cache.
+/// How many copies of a transaction are in memory: in its group, in the log's write buffer, and in
+/// the page cache.
 const COPIES: usize = 3;
 /// A write that costs at most this overtakes the queue.
 const SMALL_BYTES_MAX: usize = 16 << 10;
@@ -32,10 +32,11 @@ pub struct Admission {
     /// On a learner, the bytes that the leader can queue for this server.
     window_bytes: AtomicUsize,
     requests: AtomicUsize,
-    /// Running totals, so that a waiter can tell when the bytes that were ahead of it have been
-    /// released.
+    /// The running total of charged bytes. With running totals, a waiter can tell when the bytes
+    /// that were ahead of that waiter have been released.
     charged_bytes: AtomicU64,
-    /// Publishes `charged_bytes`, so that the difference is never negative.
+    /// The running total of released bytes. Publishes `charged_bytes`, so that the difference is
+    /// never negative.
     released_bytes: AtomicU64,
     /// Whether `queue` has an entry. Sequentially consistent with `released_bytes`: either a
     /// release sees the waiter, or the waiter sees the release. So no wake-up is lost.
@@ -75,7 +76,8 @@ impl Admission {
         self.requests() > self.requests_max || self.is_out_of_bytes()
     }
 
-    /// False in the common case that [`Admission::check`] would admit a write of any cost.
+    /// Whether the bytes are over the limit, or a large write waits. False in the common case that
+    /// [`Admission::check`] would admit a write of any cost.
     #[inline]
     pub fn is_contended(&self) -> bool {
         self.has_waiters.load(Ordering::Relaxed) || self.is_out_of_bytes()
@@ -99,7 +101,9 @@ impl Admission {
         self.window_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Decides on a write of this cost, from a connection with `pending` earlier requests.
+    /// Decides whether a write that costs `bytes` may enter now, from a connection with `pending`
+    /// earlier requests. Over the limit, a write waits for those requests. A large write must also
+    /// join the queue if the write path is contended.
     pub fn check(&self, bytes: usize, pending: usize) -> Result<(), Blocked> {
         if pending > 0 && self.is_out_of_bytes() {
             Err(Blocked::OwnRequests { pending })
@@ -182,7 +186,8 @@ pub struct Waiter {
 }
 
 impl Waiter {
-    /// Ready with a reservation, which covers the write until its transaction is charged.
+    /// Ready when this write is the head of the queue and may enter the write path. The permit is a
+    /// reservation, which covers the write until its transaction is charged.
     pub fn poll(&mut self, waker: &Waker) -> Poll<AdmissionPermit> {
         let admission = &self.admission;
         if !admission.queue.lock().poll_head(self.position, waker) {

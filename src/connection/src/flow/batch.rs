@@ -112,9 +112,11 @@ impl<'a> BatchFlow<'a> {
         state.check_backpressure(UnreadInput::Present)
     }
 
-    /// Lets a read or a ping pass the shut gate, unless an earlier request of the connection waits.
-    /// The tree is exact, because a snapshot closes all connections between the release of the old
-    /// tree and the arrival of the new one.
+    /// Lets a read or a ping pass the shut gate while the lease lasts, unless an earlier request of
+    /// the connection waits. Every other request is blocked.
+    ///
+    /// Such a read sees the right tree, because a snapshot closes all connections between the
+    /// release of the old tree and the arrival of the new one.
     #[cold]
     fn check_passes_gate(
         &self,
@@ -142,8 +144,8 @@ impl<'a> BatchFlow<'a> {
         if passes { Ok(()) } else { Err(Blocked::Quorum) }
     }
 
-    /// Asks the output budget or admission, then the scheduler. Estimates the cost only if one of
-    /// them is contended.
+    /// Checks whether the request in `frame` may run at its estimated cost. Asks the output budget
+    /// or admission, then the scheduler. Estimates the cost only if one of them is contended.
     #[inline]
     pub fn check_cost(
         &self,
@@ -160,6 +162,8 @@ impl<'a> BatchFlow<'a> {
         }
     }
 
+    /// Estimates the cost of a request, and returns the first limit that blocks the request. A
+    /// frame without a valid header passes, because there is nothing to estimate.
     #[cold]
     fn check_cost_when_contended(
         &self,
@@ -220,6 +224,8 @@ impl<'a> BatchFlow<'a> {
         Ok(throttled)
     }
 
+    /// Describes the request to the throttle, and returns the verdict. A request that has waited
+    /// brings its age, and any permit that was granted during the wait.
     #[cold]
     fn ask_throttle(
         &mut self,

@@ -27,7 +27,7 @@ pub const SCARCE_CHECKS_MAX: usize = 3;
 /// The budget for the unsent output of all connections.
 pub struct BufferBudget {
     account: Account,
-    /// The number of checks since less than half of the account was in use.
+    /// How many consecutive calls of [`BufferBudget::check`] have found memory scarce.
     scarce_checks: AtomicUsize,
     /// No other lock is taken while this one is held.
     holders: Mutex<Holders>,
@@ -93,6 +93,8 @@ impl BufferBudget {
         self.wake_waiters(holders);
     }
 
+    /// Wakes the large reads if they need not wait any more. Resets the count of checks if memory
+    /// is no longer scarce.
     fn wake_waiters(&self, mut holders: MutexGuard<'_, Holders>) {
         if !self.is_scarce() {
             self.scarce_checks.store(0, Ordering::Relaxed);
@@ -174,6 +176,8 @@ impl BufferCharge {
         Poll::Pending
     }
 
+    /// Sets the charge to `bytes`, and wakes the large reads if enough memory is free. A connection
+    /// keeps its place in the order of eviction until the charge drops to zero.
     fn change(&self, bytes: usize) {
         let mut guard = self.budget.holders.lock();
         let holders = &mut *guard;

@@ -50,6 +50,7 @@ impl ConnectionThrottle {
         true
     }
 
+    /// How many tokens are missing from a full bucket.
     pub fn deficit(&self) -> i64 {
         self.settings.tokens_max - self.tokens
     }
@@ -58,7 +59,8 @@ impl ConnectionThrottle {
         self.drop_chance
     }
 
-    /// As in Java, a refill in the middle of an interval loses the elapsed part of that interval.
+    /// Adds the tokens for the time since the last refill, if more than one interval has passed. As
+    /// in Java, a refill in the middle of an interval loses the elapsed part of that interval.
     fn fill(&mut self, now: SessionTime) {
         let settings = &self.settings;
         let passed = now - self.filled_at;
@@ -70,6 +72,8 @@ impl ConnectionThrottle {
         }
     }
 
+    /// Raises the drop chance if the bucket is empty, and lowers the chance if the bucket is nearly
+    /// full. Does so at most once in each `freeze`.
     fn update_drop_chance(&mut self, freeze: Duration, now: SessionTime) {
         if now - self.changed_at <= freeze {
             return;

@@ -54,9 +54,9 @@ impl Cost {
         Cost::new(body.len() + ids + forwarding.weight, nanos)
     }
 
-    /// What a learner charges for a forwarded write. At least what the leader charges for the
-    /// packet in a backlog, or a learner within its own limit could exhaust the leader's account
-    /// with small writes.
+    /// The bytes that a learner charges for a forwarded write. They are at least what the leader
+    /// charges for the packet in a backlog. Otherwise a learner within its own limit could exhaust
+    /// the leader's account with small writes.
     #[inline]
     pub fn forwarded_bytes(self, ids: &[Id]) -> usize {
         self.bytes + FORWARDED_BYTES + ids.len() * size_of::<proto::Id<'_>>()

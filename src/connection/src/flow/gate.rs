@@ -31,8 +31,8 @@ use leases::lease;
 /// Each renewal raises the estimate of the contact's age by at most this, so that a single stall
 /// counts for little.
 const AGE_STEP: Duration = Duration::from_millis(100);
-/// The longest ordinary hold without a leader. This is half of ClickHouse's timeout for an
-/// operation.
+/// The longest time for which a member without a leader ordinarily holds a connection. This is half
+/// of ClickHouse's timeout for an operation.
 const HOLD_MAX: Duration = Duration::from_secs(5);
 const NEVER: SessionTime = SessionTime::MAX;
 
@@ -80,8 +80,9 @@ impl Gate {
         }
     }
 
-    /// Renews the lease: the quorum is known to have supported the leader, and the leader this
-    /// member, at `contact`. `None` if no lease applies, as beside Java members.
+    /// Renews the lease, and wakes the held connections. At the time `contact`, the quorum is known
+    /// to have supported the leader, and the leader this member. `None` if no lease applies, as
+    /// beside Java members. Also updates the estimate behind [`Gate::timeout_min`].
     pub fn set_quorum_contact(&self, contact: Option<SessionTime>) {
         let contact = contact.unwrap_or(NEVER);
         if !self.is_leased() {
@@ -124,7 +125,7 @@ impl Gate {
         self.contact() != NEVER
     }
 
-    /// Makes requests wait. The earliest time counts if the gate is already shut.
+    /// Shuts the gate, so that requests wait. The earliest time counts if the gate is already shut.
     pub fn shut(&self, since: SessionTime) {
         self.leaderless_since.fetch_min(since, Ordering::Release);
     }
@@ -169,6 +170,8 @@ impl Gate {
         end == NEVER || self.clock.now() < end
     }
 
+    /// Ready when the requests of a session with this timeout may run. Otherwise registers the
+    /// waker.
     pub(crate) fn poll_open(&self, conn: ConnId, timeout: Duration, waker: &Waker) -> Poll<()> {
         // The gate is checked under the lock, so that `wake_all` cannot run between the check and
         // the registration.
@@ -204,17 +207,23 @@ impl Gate {
         self.waiters.lock().remove(&conn);
     }
 
-    /// Whether some session may be held.
+    /// Whether the gate may be holding some session: the gate is shut, or the shortest possible
+    /// lease has run out.
     pub fn may_hold(&self, now: SessionTime) -> bool {
         !self.is_open(Duration::ZERO, now)
     }
 
-    /// When the connection of a session with this timeout is closed, unless the gate opens before.
-    /// The client then has time left to resume its session at another member.
+    /// Returns when the held connection of a session with this timeout is closed, unless the gate
+    /// opens before. The client then has time left to resume its session at another member.
     ///
-    /// A member that still has a leader waits longer, because under overload the contact can be
-    /// seconds old: for three leases, which is still before the session can expire. Silence is not
-    /// enough, because Kazoo restarts its timer with each request that it sends.
+    /// A member without a leader ordinarily holds the connection for a third of the timeout, up to
+    /// `HOLD_MAX`. A member that still has a leader waits longer, because under overload the
+    /// contact can be seconds old: for three leases, which is still before the session can expire.
+    /// With a timeout of 12 s, that is 4 s after the leader was lost, or 9 s after the last
+    /// contact, whichever comes first.
+    ///
+    /// Merely staying silent would not make the client leave, because Kazoo restarts its timer with
+    /// each request that it sends.
     pub fn deadline(&self, timeout: Duration) -> SessionTime {
         let hold = (timeout / 3).min(HOLD_MAX);
         let hold = hold.max(self.silence_hold.load(Ordering::Acquire));

@@ -25,6 +25,8 @@ const READ_AHEAD_BYTES_MIN: usize = 4 << 10;
 const PROGRESS_BYTES_MIN: u64 = 16 << 10;
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The memory for large requests in receive buffers, and the queue of requests that wait for that
+/// memory.
 pub struct InputBudget {
     account: Account,
     /// The head of the queue has found no space, and the queue has not been empty since.
@@ -66,6 +68,7 @@ impl InputBudget {
         }
     }
 
+    /// Joins the queue with a request that needs this many bytes.
     pub fn join(self: &Arc<Self>, bytes: usize) -> Waiter {
         Waiter {
             budget: self.clone(),
@@ -83,6 +86,8 @@ pub struct Waiter {
 }
 
 impl Waiter {
+    /// Ready with the reserved memory, once this request is the head of the queue and fits into the
+    /// account.
     pub fn poll(&mut self, waker: &Waker) -> Poll<InputPermit> {
         let budget = &self.budget;
         let account = &self.budget.account;
@@ -134,7 +139,7 @@ impl Drop for InputPermit {
     }
 }
 
-/// The progress of a connection that holds a [`InputPermit`].
+/// The progress of a connection that holds an [`InputPermit`].
 #[derive(Default)]
 pub(crate) struct Transfer {
     pub received_bytes: u64,
@@ -143,9 +148,12 @@ pub(crate) struct Transfer {
 }
 
 impl Transfer {
-    /// Call periodically. Sent bytes count too, because a client may have to read responses before
-    /// its request is read. The time after `polled_until` does not count, because input may be
-    /// waiting for a busy thread.
+    /// Records the client's progress, and returns whether the client has stalled. Call
+    /// periodically.
+    ///
+    /// Sent bytes count too, because a client may have to read responses before its request is
+    /// read. The time after `polled_until` does not count, because input may be waiting for a busy
+    /// thread.
     pub(crate) fn check_stalled(
         &mut self,
         sent_bytes: u64,

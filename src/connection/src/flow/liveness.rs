@@ -33,7 +33,7 @@ use base::time::{AtomicTime, SessionClock, SessionTime};
 use context::PipelineRole;
 use datatree::session::Session;
 
-/// The pauses that are remembered: more than the disk causes during the lifetime of almost any
+/// How many pauses are remembered: more than the disk causes during the lifetime of almost any
 /// session.
 const PAUSES_MAX: usize = 1024;
 /// Sessions are checked every second. A gap this long between two checks means that the whole
@@ -48,13 +48,14 @@ const EARLIEST: SessionTime = SessionTime::from_millis(1);
 /// Decides whether a client's silence counts against its session.
 pub struct Liveness {
     tick: Duration,
-    /// Newest last.
+    /// The recent pauses, newest last.
     pauses: Mutex<VecDeque<Pause>>,
     /// Time of the last check for a process pause; zero before the first.
     checked_at: AtomicTime<SessionClock>,
     is_expiry_suspended: AtomicBool,
 }
 
+/// A period in which this server could not read heartbeats.
 struct Pause {
     since: SessionTime,
     until: SessionTime,
@@ -100,9 +101,13 @@ impl Liveness {
         }
     }
 
-    /// For a session that has reached its deadline: a later deadline, if the server may have missed
-    /// heartbeats. The session gets at least one tick, in which pending input can be read.
-    /// `disk_stall` is the length so far of a stall that has not ended yet.
+    /// Returns a later deadline for a session that has reached its deadline, if the server may have
+    /// missed heartbeats. The session gets at least one tick, in which pending input can be read.
+    /// `is_attached` says whether the session is connected to this server. `disk_stall` is the
+    /// length so far of a stall that has not ended yet.
+    ///
+    /// For example, if the process was paused for 5 s since the client was last heard, and the
+    /// session has already been given 2 s, the deadline moves by the remaining 3 s.
     pub fn extended_deadline(
         &self,
         session: &Session,
@@ -127,8 +132,9 @@ impl Liveness {
         (owed.as_millis() > 0).then(|| next_tick.max(session.expires_at() + owed))
     }
 
-    /// Expires a session whose deadline is not extended. Only the owner may do that: the leader, or
-    /// this server for a local session.
+    /// Expires a session whose deadline is not extended, and returns what the caller has to do.
+    /// Only the owner may expire a session: the leader or a standalone server, or this server for a
+    /// local session.
     pub fn expire(&self, session: &Session, role: PipelineRole) -> Expiry {
         let owns_sessions = matches!(role, PipelineRole::Standalone | PipelineRole::Leading);
         if session.end_local() {
@@ -186,6 +192,8 @@ impl Liveness {
         pauses.push_back(pause);
     }
 
+    /// The total length of the pauses after `since`. Disk stalls count only for a session that is
+    /// connected to this server.
     fn paused_since(&self, since: SessionTime, is_attached: bool) -> Duration {
         let pauses = self.pauses.lock();
         let newest_first = pauses.iter().rev();
@@ -218,6 +226,8 @@ pub struct PollWatermark {
 }
 
 impl PollWatermark {
+    /// Asks the I/O thread to poll its sockets and then advance the watermark to `now`. Does
+    /// nothing while an earlier request is unanswered.
     pub fn ask(&self, now: SessionTime) {
         let now = now.max(EARLIEST);
         let asked_at = &self.asked_at;
@@ -247,7 +257,7 @@ impl PollWatermark {
         self.polled_until.store(asked_at, Ordering::Release);
     }
 
-    /// `None` if no thread has reported yet.
+    /// The time up to which the thread has read all input. `None` if no thread has reported yet.
     pub fn polled_until(&self) -> Option<SessionTime> {
         let until = self.polled_until.load(Ordering::Acquire);
         (until != SessionTime::ZERO).then_some(until)

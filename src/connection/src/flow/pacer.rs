@@ -20,10 +20,10 @@ use super::throttle::{self, LargeRequests, RequestThrottle, Waited};
 pub struct FlowLimits {
     pub input: Arc<InputBudget>,
     pub admission: Arc<Admission>,
-    /// `None`: disabled.
+    /// The throttle of `request_throttle_max_requests`. `None` if disabled.
     pub throttle: Option<RequestThrottle>,
     pub large_requests: LargeRequests,
-    /// `None`: disabled.
+    /// The rate limit for handshakes. `None` if disabled.
     pub connection_throttle: Option<Mutex<ConnectionThrottle>>,
 }
 
@@ -66,6 +66,7 @@ pub struct Grants {
     pub throttled: Option<Waited>,
 }
 
+/// The connection's place in one of the wait queues.
 enum Wait {
     Input(input_budget::Waiter),
     Admission(admission::Waiter),
@@ -79,7 +80,8 @@ pub struct Pacer {
     debt: Debt,
     grants: Grants,
     wait: Option<Wait>,
-    /// Unlike the grants, kept until the request is consumed: the request occupies the memory.
+    /// The memory of a large request. Unlike the grants, this is kept until the request is
+    /// consumed, because the request occupies the memory.
     input: Option<input_budget::InputPermit>,
 }
 
@@ -94,6 +96,8 @@ impl Pacer {
         }
     }
 
+    /// Returns the grants for the next batch. Asks the scheduler for a CPU share, unless the
+    /// connection has already waited for its turn.
     #[inline]
     pub fn begin_batch(&mut self) -> &mut Grants {
         if self.grants.cpu != CpuShare::Granted {
@@ -102,7 +106,9 @@ impl Pacer {
         &mut self.grants
     }
 
-    /// Charges a batch that consumed this many bytes of input. Follow with [`Pacer::wait_for`].
+    /// Charges the time of a batch to the scheduler. If the batch has consumed any input, releases
+    /// the memory, the admission permit and the CPU share of the first request. Follow with
+    /// [`Pacer::wait_for`].
     #[inline]
     pub fn end_batch(&mut self, took: Duration, consumed: usize) {
         let grants = &mut self.grants;
@@ -118,8 +124,9 @@ impl Pacer {
         }
     }
 
-    /// Joins the queue, if any, that the batch ran into. The request keeps only the grants that
-    /// precede that queue.
+    /// Joins the queue, if any, that the batch ran into. The order of the queues is admission, CPU,
+    /// throttle, and the request keeps only the grants that precede the queue which it joins. A
+    /// connection that is not blocked, or is blocked without a queue, gives up all grants.
     #[inline]
     pub fn wait_for(&mut self, blocked: Option<Blocked>, limits: &FlowLimits, unread_bytes: usize) {
         match blocked {
@@ -170,7 +177,8 @@ impl Pacer {
         self.input.is_some()
     }
 
-    /// Ready when the next batch must run. `is_peer_gone` lets the throttle drop the requests of a
+    /// Polls the queue in which the connection waits, and stores what that queue grants. Ready when
+    /// the next batch must run. `is_peer_gone` lets the throttle drop the requests of a
     /// disconnected client.
     pub fn poll_wait(
         &mut self,

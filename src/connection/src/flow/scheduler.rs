@@ -91,6 +91,7 @@ impl Scheduler {
         self.is_slice_used_up() || !self.queue.is_empty()
     }
 
+    /// Decides what a connection with this debt may do in its next batch.
     fn share(&self, debt: &Debt) -> CpuShare {
         if !self.is_contended() {
             CpuShare::Free
@@ -122,7 +123,8 @@ impl Scheduler {
         self.queue.poll_head(position, waker) && !self.is_slice_used_up()
     }
 
-    /// The sockets have been polled. Returns the waker of the waiter that may run now.
+    /// Begins a new round with a fresh time slice. Call once the sockets have been polled. Returns
+    /// the waker of the waiter that may run now.
     fn end_round(&mut self) -> Option<Waker> {
         assert!(self.is_slice_used_up(), "a round was ended twice");
         self.round += 1;
@@ -159,6 +161,7 @@ impl ThreadScheduler {
         }
     }
 
+    /// Spawns a task that ends the round once the runtime has polled the sockets.
     #[cold]
     fn end_round_after_poll(self: &Arc<Self>) {
         let this = self.clone();
@@ -195,6 +198,7 @@ impl ThreadScheduler {
         result
     }
 
+    /// Changes the scheduler under the lock, and refreshes the flag that is read without the lock.
     fn update<T>(&self, change: impl FnOnce(&mut Scheduler) -> T) -> T {
         let mut scheduler = self.scheduler.lock();
         let result = change(&mut scheduler);

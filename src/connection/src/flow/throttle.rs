@@ -24,6 +24,7 @@ use tokio::time::Sleep;
 /// A permit for one in-flight request.
 pub struct ThrottlePermit(#[expect(dead_code)] OwnedSemaphorePermit);
 
+/// Limits the requests in flight to `request_throttle_max_requests`.
 pub struct RequestThrottle {
     settings: RequestThrottleSettings,
     permits: Arc<Semaphore>,
@@ -57,7 +58,9 @@ impl RequestThrottle {
         }
     }
 
-    /// Decides on one request. `granted` is a permit that the connection already has.
+    /// Decides whether a request runs, waits for a permit, fails because it has waited too long, or
+    /// is dropped as stale. Updates Java's metrics. `granted` is a permit that the connection
+    /// already has.
     pub(crate) fn judge(
         &self,
         request: &Arrival,
@@ -156,7 +159,8 @@ impl Waiter {
     }
 }
 
-/// The wait state of throttled requests, for when they are retried.
+/// What a connection remembers while the throttle blocks its requests: when their bytes arrived,
+/// and the outcome of the last wait.
 pub struct Waited {
     /// Length and arrival time of each chunk of input, oldest first.
     arrivals: VecDeque<(usize, Instant)>,
@@ -164,7 +168,8 @@ pub struct Waited {
     pub permit: Option<ThrottlePermit>,
 }
 
-/// Further chunks are merged into the last one, which underestimates their age.
+/// Limit on the remembered chunks of input. Further chunks are merged into the last one, which
+/// underestimates their age.
 const ARRIVALS_MAX: usize = 64;
 
 impl Waited {
@@ -211,7 +216,8 @@ impl Waited {
 pub struct LargeRequests {
     threshold: usize,
     bytes_max: usize,
-    /// Publishes nothing. The addition alone decides whether a request fits.
+    /// The bytes of the large requests in flight. Publishes nothing: the addition alone decides
+    /// whether a request fits.
     bytes: Arc<AtomicUsize>,
 }
 
@@ -280,6 +286,7 @@ pub struct Ticket {
 /// A request's permits. `None` in the common case that nothing is held, which avoids an allocation.
 pub type HeldPermits = Option<Box<Ticket>>;
 
+/// Bundles what a request holds until its response.
 #[inline]
 pub fn held(permit: Option<ThrottlePermit>, large: Option<Large>) -> HeldPermits {
     if permit.is_none() && large.is_none() {

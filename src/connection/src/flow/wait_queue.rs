@@ -7,7 +7,8 @@ use std::task::Waker;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position(i64);
 
-/// Wakers are returned to the caller, which wakes them after releasing its lock.
+/// A FIFO queue of waiting tasks. Wakers are returned to the caller, which wakes them after
+/// releasing its lock.
 #[derive(Default)]
 pub(super) struct WaitQueue {
     waiters: BTreeMap<Position, Option<Waker>>,
@@ -42,7 +43,7 @@ impl WaitQueue {
         self.is_head(position)
     }
 
-    /// Returns the waker of the next waiter, if that has become the head.
+    /// Removes a waiter. Returns the waker of the next waiter, if that has become the head.
     pub(crate) fn leave(&mut self, position: Position) -> Option<Waker> {
         let was_head = self.is_head(position);
         let removed = self.waiters.remove(&position);

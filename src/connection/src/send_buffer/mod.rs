@@ -52,6 +52,7 @@ pub(crate) enum SendStatus {
     Ended,
 }
 
+/// The unsent output of one connection.
 pub struct SendBuffer {
     unsent: Segments,
     status: SendStatus,
@@ -169,21 +170,23 @@ impl SendBuffer {
         self.charge.set(0);
     }
 
-    /// Returns true if the caller must add the connection to its list of connections to flush.
+    /// Marks the connection as due for a flush. Returns true if the mark is new: the caller must
+    /// then add the connection to its list of connections to flush.
     #[inline]
     pub fn schedule_flush(&mut self) -> bool {
         !std::mem::replace(&mut self.is_scheduled, true)
     }
 
-    /// Call when the full socket has become writable.
+    /// Allows sending again. Call when the full socket has become writable.
     pub(crate) fn set_writable(&mut self) {
         if self.status == SendStatus::Full {
             self.status = SendStatus::Idle;
         }
     }
 
-    /// Call at the start of each flush. Returns false if the client has too much unsent output and
-    /// must be disconnected.
+    /// Prepares a flush: clears the mark of [`SendBuffer::schedule_flush`], and ends a yield. Call
+    /// at the start of each flush. Returns false if the socket is full, and the client has so much
+    /// unsent output that it must be disconnected.
     #[must_use]
     pub(crate) fn begin_flush(&mut self) -> bool {
         self.is_scheduled = false;
@@ -216,8 +219,8 @@ impl SendBuffer {
         Some(self.unsent.take())
     }
 
-    /// Takes back what the socket did not accept. `sends` counts the sends of the current flush,
-    /// including this one.
+    /// Ends a send: takes back what the socket did not accept, and sets the status to full, yielded
+    /// or idle. `sends` counts the sends of the current flush, including this one.
     pub(crate) fn finish_send(&mut self, remainder: Segments, progress: Progress, sends: usize) {
         assert_eq!(self.status, SendStatus::Sending);
         if progress.bytes > 0 {
@@ -247,7 +250,8 @@ impl SendBuffer {
         }
     }
 
-    /// Returns true, once, if all output is sent. The caller must then call [`Sink::end`].
+    /// Marks the output as ended if all of it is sent. Returns true only that once, and the caller
+    /// must then call [`Sink::end`].
     pub(crate) fn try_end(&mut self) -> bool {
         let is_done = self.status == SendStatus::Idle && self.is_empty();
         if is_done {
@@ -276,7 +280,8 @@ impl SendBuffer {
         now - *self.idle_since.get_or_insert(now)
     }
 
-    /// Charges the output that has to wait.
+    /// Charges the output that has to wait to the budget. The last response counts for at most
+    /// `response_charge_max`.
     pub(crate) fn update_charge(&self) {
         let bytes = if self.is_empty() { 0 } else { self.own_bytes() };
         // A buffer that has grown by doubling takes up to twice the length of its response.
