@@ -63,8 +63,8 @@ pub fn dup_for_client(socket: &Socket) -> io::Result<Socket> {
     check_for_client(&another).map(|()| another)
 }
 
-/// Fails unless a task can open `count` files, and still leave the share of the log and the state,
-/// and half of the rest of the reserve.
+/// Checks that a task may open `count` more files. Fails unless that leaves the share of the log
+/// and the state, and half of the rest of the reserve.
 pub fn check_for_files(count: usize) -> io::Result<()> {
     let limit = limit()?;
     let open = telemetry::process::open_file_descriptors().max(0) as u64;
@@ -103,11 +103,13 @@ fn is_reserved(number: u64, limit: u64) -> bool {
     number >= limit - reserve(limit)
 }
 
+/// How many of the highest descriptor numbers are withheld from clients.
 fn reserve(limit: u64) -> u64 {
     let enough = (limit / HIGH_LIMIT_PART).clamp(RESERVE, RESERVE_MAX);
     enough.min(limit / LOW_LIMIT_PART)
 }
 
+/// The part of the reserve that is also withheld from the other ports, and left to files.
 fn for_files(limit: u64) -> u64 {
     let reserve = reserve(limit);
     (reserve - reserve / PORTS_PART).min(FILES_MAX)

@@ -54,6 +54,7 @@ impl FairSemaphore {
         }
     }
 
+    /// Takes a shared permit, or else the spare permit of this address, without waiting.
     pub fn take(&self, remote: IpAddr) -> Option<Permit> {
         if let Ok(_permit) = self.shared.clone().try_acquire_owned() {
             return Some(Permit::Shared { _permit });
@@ -61,6 +62,7 @@ impl FairSemaphore {
         self.take_spare(network(remote))
     }
 
+    /// Takes a spare permit, unless the source has one already or all are taken.
     fn take_spare(&self, source: IpAddr) -> Option<Permit> {
         let mut spare = self.spare.lock();
         if spare.len() >= self.spare_max || spare.contains(&source) {

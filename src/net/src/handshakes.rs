@@ -32,9 +32,10 @@ fn pool() -> FairSemaphore {
     FairSemaphore::new(half.clamp(STEPS_MIN, STEPS_MAX), SPARE_STEPS_MAX)
 }
 
-/// The checks that follow every handshake: a resumed session's certificate, revocation, and the
-/// host name. `current` is what the handshake used, and `dialled` is `None` for an inbound
-/// connection.
+/// Runs the checks that follow every handshake: a resumed session's certificate, revocation, and
+/// the host name. The last two may block, and run under a permit of `pool`. `current` is the TLS
+/// configuration that the handshake used. `dialled` is the host that this server has dialled, or
+/// `None` for an inbound connection.
 pub async fn check_peer(
     pool: &FairSemaphore,
     context: &Arc<TlsContext>,

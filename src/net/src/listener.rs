@@ -114,6 +114,7 @@ pub enum Keepalive {
     Off,
 }
 
+/// Opens a non-blocking listening socket. `backlog` is the length of the accept queue.
 pub fn bind(address: SocketAddr, backlog: u32, keepalive: Keepalive) -> io::Result<Raw> {
     let domain = Domain::for_address(address);
     let socket = Raw::new(domain, Type::STREAM, Some(Protocol::TCP))?;
@@ -149,7 +150,8 @@ pub(super) fn bind_for_members(
     Listener::bind(addresses)
 }
 
-/// The next connection at an election port or a quorum port.
+/// Waits for the next connection. After an error, logs the error and retries. `port` names the port
+/// in the log.
 pub(super) async fn accept(
     listener: &Listener,
     port: &str,

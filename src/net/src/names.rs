@@ -35,8 +35,8 @@ pub(crate) async fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>
     Ok(addresses)
 }
 
-/// As [`look_up`], but fails where that uses the last address of a name that no longer resolves.
-/// The ports are 0.
+/// Resolves `host` as a new process would. Fails if the latest lookup has failed, where [`look_up`]
+/// would use the last known addresses. The ports are 0.
 pub(crate) async fn look_up_afresh(host: &str) -> io::Result<Vec<SocketAddr>> {
     let addresses = look_up(host, 0).await?;
     let names = NAMES.0.lock();
@@ -85,6 +85,8 @@ impl Names {
         Names(Mutex::new(BTreeMap::new()))
     }
 
+    /// Refreshes a name, and returns the last known addresses. Waits for the lookup's end if there
+    /// are none, and otherwise for at most [`PATIENCE`].
     async fn look_up(
         &'static self,
         host: &str,
@@ -102,7 +104,9 @@ impl Names {
         }
     }
 
-    /// Starts a lookup unless one is under way. Returns how long to wait for the lookup's end.
+    /// Starts a lookup on a blocking thread, unless one is under way. Returns how long to wait for
+    /// the lookup's end, and a channel that closes at that end. Evicts the least recently used name
+    /// from a full cache.
     fn begin(
         &'static self,
         host: &str,
@@ -144,6 +148,7 @@ impl Names {
         (patience, end.clone())
     }
 
+    /// Stores the result of a lookup. A failure keeps the name's last addresses.
     fn record(&self, host: &str, result: io::Result<Vec<SocketAddr>>) {
         let mut names = self.0.lock();
         // An address that now belongs to another name must not be dialled under a name that has

@@ -52,6 +52,8 @@ struct Cost {
 }
 
 impl Cost {
+    /// Whether the CPU time per unit of work is at most [`WORTH_PERCENT`] percent of that of
+    /// `against`.
     fn is_worth(self, against: Cost) -> bool {
         let mine = self.time.as_nanos();
         let others = against.time.as_nanos();
@@ -59,6 +61,8 @@ impl Cost {
     }
 }
 
+/// The measurements since the last decision. `cpu` and `work` are the thread's totals at the start
+/// of the window.
 #[derive(Default)]
 struct Window {
     cpu: Duration,
@@ -81,7 +85,7 @@ impl ParkPolicy {
         }
     }
 
-    /// Called when the thread goes idle. `work` counts the work done so far, and `cpu` returns the
+    /// Records that the thread goes idle. `work` counts the work done so far, and `cpu` returns the
     /// thread's CPU time. Returns true if the thread should spin before parking.
     pub(crate) fn begin_idle(
         &mut self,
@@ -97,7 +101,7 @@ impl ParkPolicy {
         self.mode != Mode::Park && self.in_vain_at != Some(work)
     }
 
-    /// Called when the thread wakes up.
+    /// Records that the thread has woken up.
     pub(crate) fn end_idle(&mut self, now: Instant) {
         self.window.idle_time += now - self.idle_since;
     }
@@ -112,6 +116,11 @@ impl ParkPolicy {
         }
     }
 
+    /// Ends a window of measurements, and chooses the mode for the next one.
+    ///
+    /// A parking thread with short idle periods tries spinning for one window, and then holds the
+    /// better mode for a while. A spinning thread parks again if too many spins find nothing, or
+    /// when the hold ends, so that the cost of parking is measured anew.
     fn end_window(&mut self, now: Instant, work: u64, cpu: Duration) {
         let done = std::mem::take(&mut self.window);
         self.window.cpu = cpu;
@@ -145,6 +154,7 @@ impl ParkPolicy {
         }
     }
 
+    /// Switches to `mode` for the current hold time, and doubles that time for the next decision.
     fn hold_mode(&mut self, now: Instant, mode: Mode) {
         self.reevaluate_at = now + self.holds;
         self.holds = (self.holds * 2).min(HOLDS.1);

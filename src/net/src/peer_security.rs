@@ -79,6 +79,8 @@ impl PeerSecurity {
         Ok(stream)
     }
 
+    /// Does the TLS handshake and the certificate checks on an inbound connection, if this member
+    /// has TLS. Such a member accepts plaintext only with `portUnification`.
     pub async fn accepted(&self, tcp: TcpStream) -> io::Result<PeerStream> {
         let stream = self.accepted_quietly(tcp).await?;
         if let Ok(remote) = stream.tcp().peer_addr() {

@@ -89,6 +89,7 @@ impl PeerStream {
         PeerStream::shake_hands(tcp, Session::server(configs)).await
     }
 
+    /// Does the client side of the TLS handshake. The caller checks the peer's certificates.
     pub async fn connect(
         tcp: TcpStream,
         config: Arc<ClientConfig>,
@@ -97,6 +98,8 @@ impl PeerStream {
         PeerStream::shake_hands(tcp, Session::client(config, name)?).await
     }
 
+    /// Drives a TLS handshake to the end. Each step runs on a blocking thread, and this task waits
+    /// for the socket between the steps.
     async fn shake_hands(tcp: TcpStream, session: Session) -> io::Result<PeerStream> {
         let remote = tcp.peer_addr()?.ip();
         let tls = Some(session);
@@ -154,8 +157,9 @@ impl PeerStream {
         }
     }
 
-    /// Lingering close, so that all sent data arrives. Closing with unread input makes the peer
-    /// lose any data not read yet, and a TLS server sends data after its handshake.
+    /// Closes the connection so that all sent data arrives. With TLS, shuts down the sending side,
+    /// and discards input until the peer closes or `limit` has passed. Closing with unread input
+    /// makes the peer lose any data not read yet, and a TLS server sends data after its handshake.
     pub async fn hang_up(mut self, limit: Duration) {
         if self.tls().is_none() || self.shutdown().await.is_err() {
             return;

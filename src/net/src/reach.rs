@@ -163,6 +163,8 @@ impl<'a, A: Address> Tries<'a, A> {
     }
 }
 
+/// Dials all addresses in parallel, each a little after the one before. Returns the index and the
+/// connection of the first that connects, or `None` if none does within `limit`.
 async fn first_to_answer<A: Address>(
     addresses: &[A],
     family: PreferredFamily,

@@ -16,8 +16,8 @@ pub struct Unresolved {
     why: String,
 }
 
-/// The socket addresses to bind. A wildcard means dual-stack if the kernel has IPv6, and `family`
-/// allows it.
+/// Resolves a listen address to the socket addresses to bind, at most one for each family. A
+/// wildcard means dual-stack if the kernel has IPv6, and `family` allows it. May block.
 pub fn resolve(
     address: &ListenAddress,
     family: PreferredFamily,

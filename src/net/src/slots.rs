@@ -17,6 +17,7 @@ use tokio::sync::Notify;
 
 use crate::fair_semaphore::network;
 
+/// A fixed number of slots for the connections of a port.
 pub struct ConnectionSlots {
     max: usize,
     taken: Mutex<Taken>,
@@ -89,6 +90,8 @@ impl ConnectionSlots {
 }
 
 impl Taken {
+    /// Chooses the slot to evict among those that wait for their peer: from the source with the
+    /// most slots, the one that has waited longest.
     fn next_to_evict(&self) -> Option<u64> {
         let mut by_source: HashMap<IpAddr, usize, RandomState> = HashMap::default();
         for entry in self.by_number.values() {
@@ -104,7 +107,8 @@ impl Taken {
 }
 
 impl ConnectionSlot {
-    /// Waits for the peer. Fails after `limit`, or when the slot is evicted.
+    /// Runs `done`, which waits for the peer. Meanwhile the slot can be evicted, and afterwards it
+    /// is protected. Fails after `limit`, or when the slot is evicted.
     pub async fn wait<T>(
         &self,
         limit: Duration,

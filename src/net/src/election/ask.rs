@@ -86,7 +86,8 @@ impl ElectionNetConfig {
     }
 }
 
-/// Asks at the first of the addresses that works.
+/// Sends a question to the first of the addresses that works, and returns the response. `kind` is
+/// [`QUESTION`] or [`RELAY`]. If no address works, returns the last error.
 pub(super) async fn exchange(
     config: &ElectionNetConfig,
     addresses: &[String],
@@ -144,7 +145,9 @@ pub(super) async fn converse(
     Ok(answer)
 }
 
-/// Responds to the question at the start of `read`.
+/// Responds to the status query or the relayed request at the start of `read`, and closes the
+/// connection. Authenticates the peer first. The response is empty if this server has no callback
+/// for that kind of question.
 pub(super) async fn answer(
     shared: &Shared,
     mut stream: PeerStream,

@@ -33,7 +33,8 @@ struct RateLimit {
 }
 
 impl RateLimit {
-    /// Returns how long to pause reading.
+    /// Returns how long to pause reading: the rest of the second if the limit is reached, and
+    /// otherwise zero. Begins a new second if the limit is reached or the second is over.
     fn pause(&mut self, now: Instant) -> Duration {
         let passed = now - self.since;
         if self.messages < MESSAGES_PER_SECOND_MAX && passed < SECOND {
@@ -49,6 +50,9 @@ impl RateLimit {
     }
 }
 
+/// Runs the connection to `peer` until the connection fails, or is closed by either side.
+/// `read_ahead` holds the bytes that followed the handshake. After a timeout, dials a listed peer
+/// again.
 pub(super) async fn run(
     shared: Arc<Shared>,
     peer: ServerId,
@@ -90,7 +94,8 @@ pub(super) async fn run(
     }
 }
 
-/// Reads until the peer closes the connection.
+/// Decodes notifications into the inbox, within the rate limit, until the peer closes the
+/// connection. A malformed notification is skipped, but an invalid frame length is an error.
 async fn read(
     shared: &Shared,
     peer: ServerId,
@@ -135,6 +140,7 @@ async fn read(
     }
 }
 
+/// The length of the first frame's payload. `None` if the length prefix is incomplete.
 fn frame_length(bytes: &[u8]) -> io::Result<Option<usize>> {
     let Some(header) = bytes.first_chunk() else {
         return Ok(None);
@@ -149,6 +155,7 @@ fn frame_length(bytes: &[u8]) -> io::Result<Option<usize>> {
     }
 }
 
+/// Sends the peer's pending message whenever there is one. Returns only with an error.
 async fn write(
     shared: &Shared,
     peer: ServerId,

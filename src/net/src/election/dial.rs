@@ -93,8 +93,8 @@ pub(super) fn dial_configured(shared: Arc<Shared>, peer: ServerId) {
     });
 }
 
-/// Tries the configured addresses. Returns true on success, and also if a connection exists or
-/// another task is dialling.
+/// Tries the peer's configured addresses once. Returns true on success, and also if a connection
+/// exists or another task is dialling.
 async fn try_configured(shared: &Arc<Shared>, peer: ServerId) -> bool {
     if !shared.peers.lock().begin_dial(peer, Listing::Listed) {
         return true;
@@ -141,8 +141,12 @@ pub(super) fn dial_advertised(
     }
 }
 
-/// Returns true if there is a connection now. Names are resolved on each attempt, because the peer
-/// may have moved.
+/// Greets the peer at the first target that works, and returns true if there is a connection now.
+/// Names are resolved on each attempt, because the peer may have moved.
+///
+/// Only the larger id keeps the connection that it has dialled. If server 3 dials server 1, server
+/// 3 uses that connection. If server 1 dials server 3, server 1 hangs up after the greeting, and
+/// gives server 3 a second to dial back.
 async fn try_targets(shared: &Arc<Shared>, peer: ServerId, targets: &[Target]) -> bool {
     let config = &shared.config;
     let is_connected = || shared.peers.lock().is_connected(peer);
@@ -213,6 +217,7 @@ async fn greet(
     Ok(stream)
 }
 
+/// The first message on a dialled connection, with this server's id and election addresses.
 pub(super) fn greeting(shared: &Shared) -> Greeting {
     let own = &shared.configs.lock().listens;
     let (version, count) = if shared.config.multiple_addresses {
@@ -245,11 +250,13 @@ async fn secure(
     within(config.handshake_timeout, securing).await
 }
 
+/// The host of `host:port`, without the brackets of an IPv6 address.
 pub(super) fn host_of(address: &str) -> &str {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     host.trim_matches(['[', ']'])
 }
 
+/// Sets the socket options of an election connection.
 pub(super) fn configure(stream: &TcpStream, config: &ElectionNetConfig) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);

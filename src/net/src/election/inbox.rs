@@ -65,7 +65,8 @@ impl SharedInbox {
 }
 
 impl ElectionInbox {
-    /// Waits for the next notification. Cancel safe.
+    /// Waits for the next notification. Cancel safe. A notification of an unlisted server is
+    /// returned only after `UNLISTED_DELAY`, and only if no member's is pending by then.
     pub async fn recv(&mut self) -> (ServerId, Notification) {
         loop {
             if let Some(first) = self.next_of_members() {

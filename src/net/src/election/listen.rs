@@ -23,8 +23,8 @@ use crate::peer_stream::{PeerStream, is_probe};
 /// Delay between bind attempts: the port of a server that has just exited may stay in use for a
 /// while.
 const BIND_RETRY: Duration = Duration::from_secs(1);
-/// See [`time_out_if_silent`]. Shorter than the pause between two dials, each of which makes the peer
-/// close its connection.
+/// How long [`time_out_if_silent`] waits for a peer whose last connection was silent too. Shorter
+/// than the pause between two dials, each of which makes the peer close its connection.
 const SILENCE_MAX: Duration = Duration::from_millis(250);
 
 /// One of this server's election addresses, and its listener once the address is bound.
@@ -56,7 +56,7 @@ impl OwnAddress {
         all
     }
 
-    /// Makes one attempt, and logs the result.
+    /// Tries once to bind this address, and logs the result.
     async fn bind(&mut self, config: &ElectionNetConfig) -> io::Result<()> {
         let address = &self.text;
         let resolved = names::look_up_address(address).await;
@@ -87,8 +87,8 @@ impl OwnAddress {
     }
 }
 
-/// Binds the addresses at the start. As in Java, one is enough: the others may be on a network that
-/// is down.
+/// Binds the addresses at the start, and retries until one is bound or `bind_attempts_max` is
+/// reached. As in Java, one address is enough: the others may be on a network that is down.
 pub(super) async fn bind_any(
     own: &[PeerAddress],
     config: &ElectionNetConfig,
@@ -119,6 +119,8 @@ pub(super) async fn bind_any(
     }
 }
 
+/// Accepts connections forever. Each gets a handshake slot, and a task that reads the greeting
+/// within the handshake timeout.
 async fn run(shared: Arc<Shared>, listener: Listener) {
     let mut trouble = RepeatFilter::default();
     loop {
@@ -152,6 +154,8 @@ impl Refusals {
     const MEMORY: Duration = Duration::from_mins(1);
     const COUNT_MAX: usize = 64;
 
+    /// Remembers a refusal, and returns true if the refusal should be logged, because none like it
+    /// is remembered.
     fn note_if_new(&mut self, source: IpAddr, why: &str) -> bool {
         self.0.retain(|_, at| at.elapsed() < Self::MEMORY);
         let key = (source, why.to_owned());
@@ -163,6 +167,12 @@ impl Refusals {
     }
 }
 
+/// Handles the start of an inbound connection. A port probe is ignored, and a rehearsal, a status
+/// query or a relayed request gets a response.
+///
+/// Otherwise the peer sends its id, and may authenticate. If that id is larger than this server's,
+/// the connection becomes the pair's election connection. If the id is smaller, this server closes
+/// the connection and dials back.
 async fn read_greeting(
     shared: &Arc<Shared>,
     stream: TcpStream,
@@ -227,11 +237,13 @@ async fn read_greeting(
 }
 
 /// Waits for the bytes after the greeting, which show whether an optional authentication begins.
-/// Returns true if the wait is given up.
+/// Returns true if none came in time: the caller then skips the authentication. Returns false at
+/// once for a peer with a smaller id.
 ///
-/// A serving member without SASL that dials back may have nothing to send until it has our vote.
-/// One with Kerberos may be waiting for its KDC, but does not dial again meanwhile. So the wait is
-/// short only after another silent connection.
+/// For example, server 1 dials server 3, and server 3 dials back. If server 3 is serving and has no
+/// SASL, it may have nothing to send until it has the vote of server 1. If server 3 has Kerberos,
+/// it may be waiting for its KDC, but does not dial again meanwhile. So the wait is short only
+/// after another silent connection.
 async fn time_out_if_silent(
     shared: &Shared,
     peer: ServerId,

@@ -80,7 +80,8 @@ pub struct ElectionNetConfig {
 type Addresses = BTreeMap<ServerId, Vec<String>>;
 
 impl ElectionNetConfig {
-    /// Also tells the authentication, which the quorum port shares, who the members are.
+    /// Returns the election addresses of all servers in both configurations, the committed ones
+    /// first. Also tells the authentication, which the quorum port shares, who the members are.
     fn adopt(&self, committed: &Membership, last_seen: Option<&Membership>) -> Addresses {
         if let Some(auth) = &self.auth {
             auth.hosts.set(committed, last_seen);
@@ -133,6 +134,7 @@ struct Shared {
     runtime: Handle,
 }
 
+/// The election addresses in the current configurations.
 struct ElectionAddresses {
     addresses: Addresses,
     /// The addresses where this server listens, or tries to.
@@ -214,8 +216,8 @@ impl ElectionNet {
         self.shared.peers.lock().disconnect(peer);
     }
 
-    /// Call when a role ends. A former leader that restarts would take the old votes for a quorum,
-    /// and lead nobody.
+    /// Forgets the notifications that a new connection would send. Call when a role ends. Otherwise
+    /// a former leader that restarts would take the old votes for a quorum, and lead nobody.
     pub fn drop_stale_messages(&self) {
         self.shared.peers.lock().drop_stale_messages();
     }
@@ -244,7 +246,7 @@ impl ElectionNet {
 }
 
 impl Shared {
-    /// Replaces the previous listeners.
+    /// Starts accepting on these addresses, and stops the previous listeners.
     fn accept_on(self: &Arc<Self>, addresses: Vec<OwnAddress>) {
         let mut listening = self.listening.lock();
         // Dropping the previous set aborts its tasks.
@@ -254,7 +256,9 @@ impl Shared {
         }
     }
 
-    /// Uses the stream as the connection to `peer`.
+    /// Makes the stream the election connection to `peer`, in place of any older one, and starts
+    /// the connection's task. `read_ahead` holds the bytes that followed the handshake. Drops the
+    /// stream if there is no room for another unlisted server.
     fn adopt_connection(
         self: &Arc<Self>,
         peer: ServerId,
@@ -301,6 +305,7 @@ impl ElectionAddresses {
     }
 }
 
+/// Encodes a notification with its length prefix.
 fn frame(notification: &Notification) -> Bytes {
     let mut payload = BytesMut::with_capacity(256);
     payload.put_i32(0);

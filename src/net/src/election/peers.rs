@@ -21,6 +21,7 @@ pub(super) enum Listing {
     Unlisted,
 }
 
+/// The election state of all other servers, by id.
 pub(super) struct Peers {
     id: ServerId,
     slots: BTreeMap<ServerId, Slot>,
@@ -29,6 +30,7 @@ pub(super) struct Peers {
     next_anonymous: i64,
 }
 
+/// The messages and the connection of one peer.
 #[derive(Default)]
 struct Slot {
     /// The pending message. Replaced by any newer one.
@@ -36,7 +38,9 @@ struct Slot {
     /// The last message sent. Resent after a reconnect, in case of loss.
     last: Option<Bytes>,
     worker: Option<Worker>,
+    /// A task is dialling this peer right now.
     is_dialling: bool,
+    /// A task dials this peer periodically.
     has_retry_task: bool,
     /// The latest connection of this peer has brought only a greeting.
     is_silent: bool,
@@ -85,7 +89,8 @@ impl Peers {
         }
     }
 
-    /// Queues a message for a server. Returns true if the caller has to dial.
+    /// Queues a message for a server, in place of any pending one. Returns true if the caller has
+    /// to dial. A message for an unlisted server without a slot is dropped.
     pub(super) fn post(&mut self, to: ServerId, frame: Bytes, listing: Listing) -> bool {
         let is_listed = listing == Listing::Listed;
         if !is_listed && !self.slots.contains_key(&to) {
@@ -115,7 +120,8 @@ impl Peers {
         }
     }
 
-    /// Resending the last message would provoke the same response, and so another disconnect.
+    /// Closes the connection to a peer, and forgets the last message. Resending the last message
+    /// would provoke the same response, and so another disconnect.
     pub(super) fn disconnect(&mut self, peer: ServerId) {
         if let Some(slot) = self.slots.get_mut(&peer) {
             slot.last = None;
@@ -128,7 +134,8 @@ impl Peers {
         slot.is_some_and(|slot| slot.worker.is_some())
     }
 
-    /// Returns true if the caller may dial: there is no connection, and no other dial in progress.
+    /// Claims the right to dial a peer. Returns true if the caller may dial, and must then call
+    /// [`Peers::end_dial`]: there is no connection, and no other dial in progress.
     pub(super) fn begin_dial(&mut self, peer: ServerId, listing: Listing) -> bool {
         let Some(slot) = self.slot_for(peer, listing) else {
             return false;
@@ -138,7 +145,8 @@ impl Peers {
         is_needed
     }
 
-    /// Returns true if no retry task exists for this server yet. One is enough.
+    /// Registers the caller as the task that keeps dialling a peer. Returns false if there is such
+    /// a task already, because one is enough, or if the peer has no slot.
     pub(super) fn begin_retries(&mut self, peer: ServerId) -> bool {
         let slot = self.slots.get_mut(&peer);
         slot.is_some_and(|slot| !std::mem::replace(&mut slot.has_retry_task, true))
@@ -176,7 +184,8 @@ impl Peers {
     }
 
     /// Decides what to do with a connection that `peer` opened. If this server's id is larger, any
-    /// existing connection is closed, because the peer has evidently lost that connection.
+    /// existing connection is closed, because the peer has evidently lost that connection. An
+    /// anonymous observer gets a negative id, and keeps its connection.
     pub(super) fn break_tie(&mut self, peer: ServerId) -> Tie {
         if peer == ANONYMOUS {
             self.next_anonymous -= 1;
@@ -194,7 +203,7 @@ impl Peers {
     }
 
     /// Registers a connection, replacing any older one. If no message is pending, the last one is
-    /// resent.
+    /// resent. Returns `None` if there is no room for another unlisted server.
     pub(super) fn begin_connection(&mut self, peer: ServerId, listing: Listing) -> Option<Worker> {
         self.connections += 1;
         let worker = Worker {
@@ -229,14 +238,16 @@ impl Peers {
         Some(frame)
     }
 
-    /// `None` if the connection has been closed or replaced.
+    /// The peer's slot, if `worker` is still the peer's connection. `None` if the connection has
+    /// been closed or replaced.
     fn slot_of(&mut self, peer: ServerId, worker: &Worker) -> Option<&mut Slot> {
         let slot = self.slots.get_mut(&peer)?;
         (slot.worker.as_ref()?.number == worker.number).then_some(slot)
     }
 
-    /// Returns `None` if the limit on unlisted servers is reached and none can be evicted, because
-    /// all are being dialled.
+    /// Returns the peer's slot, which is created if necessary. At the limit on unlisted servers, a
+    /// new one evicts the oldest unlisted connection. Returns `None` if none can be evicted,
+    /// because all are being dialled.
     fn slot_for(&mut self, peer: ServerId, listing: Listing) -> Option<&mut Slot> {
         let is_listed = listing == Listing::Listed;
         if !is_listed && !self.slots.contains_key(&peer) {

@@ -41,6 +41,7 @@ impl ElectionNet {
         assert!(is_first, "the callback for rehearsals is set only once");
     }
 
+    /// Whether this member answers rehearsals, and so may be probed.
     pub fn accepts_probes(&self) -> bool {
         self.shared.next_settings.get().is_some()
     }
@@ -62,8 +63,9 @@ impl ElectionNetConfig {
         within(self.probe_timeout(member), query).await
     }
 
-    /// Only a leader listens at its quorum port, so the other members refuse the connection. Of the
-    /// errors at several addresses a refusal wins, which shows that packets arrive.
+    /// Tries to open a TCP connection to the member's quorum port. Only a leader listens there, so
+    /// the other members refuse the connection. Of the errors at several addresses a refusal wins,
+    /// which shows that packets arrive.
     pub async fn probe_quorum_port(&self, member: ServerId) -> io::Result<()> {
         let addresses = Vec::from_iter(self.listed(member).map(PeerAddress::quorum));
         let check = self.reachability_check;
@@ -99,6 +101,8 @@ impl ElectionNetConfig {
         outcome
     }
 
+    /// Runs a rehearsal on one connection. Returns `None` if the member does not echo
+    /// [`REHEARSAL`], and otherwise whether the member has accepted the query.
     async fn rehearse_at(
         &self,
         member: ServerId,
@@ -151,6 +155,7 @@ impl ElectionNetConfig {
         within(self.connect_timeout, names::look_up_afresh(&address.host)).await
     }
 
+    /// The member's addresses in the committed configuration.
     fn listed(&self, member: ServerId) -> std::slice::Iter<'_, PeerAddress> {
         let line = self.committed.servers.get(&member);
         line.map_or_default(|line| line.addresses.iter())
@@ -161,11 +166,15 @@ impl ElectionNetConfig {
     }
 }
 
+/// Whether the connection begins with [`REHEARSAL`]. Consumes nothing.
 pub(super) async fn is_rehearsal(tcp: &TcpStream) -> bool {
     let mut first = [0; REHEARSAL.len()];
     tcp.peek(&mut first).await.is_ok() && first == REHEARSAL
 }
 
+/// Answers a rehearsal: echoes [`REHEARSAL`], accepts a query with the TLS and SASL settings of
+/// this member's next start, and responds with [`ACCEPTED`]. Closes the connection without an echo
+/// if those settings are not available.
 pub(super) async fn answer_rehearsal(
     shared: &Shared,
     mut tcp: TcpStream,

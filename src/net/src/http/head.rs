@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use hyper::header::{CONNECTION, HOST, HeaderValue, TRANSFER_ENCODING};
 use hyper::{HeaderMap, Method, StatusCode, Version};
 
+/// The request line and the headers of a request.
 pub struct Head {
     pub method: Method,
     /// Percent-decoded. Begins with a slash.
@@ -87,7 +88,8 @@ pub enum UrlPart {
     Query,
 }
 
-/// Percent-decodes `text`. In a query, `+` is a space.
+/// Percent-decodes `text`. In a query, `+` is a space. Returns `None` for a malformed escape, and
+/// if the result is not UTF-8 or contains NUL.
 pub fn decode(text: &str, part: UrlPart) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.bytes();

@@ -205,6 +205,8 @@ impl HttpPort {
         }
     }
 
+    /// Serves one connection: does the TLS handshake, checks whether the client's certificate
+    /// identifies a user, and then handles the requests.
     async fn serve(
         &self,
         tcp: TcpStream,
@@ -313,8 +315,9 @@ async fn run_hyper(
     connection.await
 }
 
-/// Returns the extensions that make hyper send these header names as they are spelled: scripts
-/// search for Java's `last_zxid`. Hyper only creates such extensions while parsing a request.
+/// Returns the extensions that make hyper send these header names as they are spelled, because
+/// scripts search for Java's `last_zxid`. Hyper only creates such extensions while parsing a
+/// request, so this has hyper parse a dummy request with the same names.
 async fn header_case_extensions(headers: &[(&str, String)]) -> hyper::http::Extensions {
     let lines = String::from_iter(headers.iter().map(|(name, _)| format!("{name}:\n")));
     let request = format!("GET / HTTP/1.0\n{lines}\n");
@@ -353,6 +356,8 @@ struct Connection<'a> {
 }
 
 impl Connection<'_> {
+    /// Runs hyper and the site's handlers side by side until no request follows, and then closes
+    /// the connection.
     async fn run(mut self) -> io::Result<()> {
         let (pipe, mut input) = tokio::io::duplex(PIECE_BYTES);
         let (sender, exchanges) = mpsc::channel(1);
@@ -396,6 +401,8 @@ impl Connection<'_> {
         }
     }
 
+    /// Handles one request, and hands the response to hyper: first the head, with the headers that
+    /// every response has, and then the content piece by piece.
     async fn serve_one(&self, (request, responder): Exchange) -> io::Result<()> {
         let with_content = request.method() != Method::HEAD;
         let (response, keeps_alive) = match Head::of(&request) {
@@ -437,7 +444,10 @@ impl Connection<'_> {
         }
     }
 
-    /// Returns the response, and whether another request may follow.
+    /// Has the site answer a request. Returns the response, and whether another request may follow.
+    ///
+    /// TRACE gets 403, and a request over the concurrency limit gets 503 unless it is trivial. The
+    /// connection is kept alive only if the unread rest of the body can be discarded.
     async fn answer(&self, head: Head, incoming: Incoming) -> (Response, bool) {
         let HttpPort { site, permits, .. } = self.port;
         let expects_continue = head
@@ -474,6 +484,7 @@ impl Connection<'_> {
         (response, is_skipped)
     }
 
+    /// Passes bytes to hyper in pieces, each within the idle timeout.
     async fn send(&self, output: &mut Sender<Bytes>, bytes: Bytes) -> io::Result<()> {
         for piece in bytes.chunks(PIECE_BYTES) {
             let sent = output.send_data(bytes.slice_ref(piece));
@@ -483,6 +494,7 @@ impl Connection<'_> {
         Ok(())
     }
 
+    /// Sends `len` bytes of a file, which is read on a blocking thread.
     async fn send_file(
         &self,
         output: &mut Sender<Bytes>,
@@ -504,6 +516,7 @@ impl Connection<'_> {
         Ok(())
     }
 
+    /// Waits for the client. Fails after the idle timeout, or if the connection is evicted.
     async fn wait<T>(&self, done: impl Future<Output = io::Result<T>>) -> io::Result<T> {
         self.slot.wait(self.port.idle, done).await
     }

@@ -45,6 +45,9 @@ impl KerberosLearner {
         KerberosLearner { initiator, server }
     }
 
+    /// Authenticates this member to the host `dialled`, by exchanging GSSAPI tokens until the peer
+    /// reports success. If the peer rejects a token before the last one, discards the cached
+    /// ticket, so that the next attempt gets a new one.
     pub(super) async fn initiate(
         self: &Arc<Self>,
         stream: &mut impl Stream,
@@ -101,7 +104,9 @@ impl KerberosServer {
         KerberosServer { acceptor, threads }
     }
 
-    /// Returns the principal of an authorized member. The caller sends the final status.
+    /// Runs the accepting side of the GSSAPI exchange, and returns the peer's principal. Fails
+    /// unless that principal has the host of a member, and acts as no other principal. The caller
+    /// sends the final status.
     pub(super) async fn accept(
         self: &Arc<Self>,
         stream: &mut impl Stream,
@@ -181,8 +186,9 @@ impl MemberHosts {
         *self.lines.lock() = lines;
     }
 
-    /// What `_HOST` stands for. A member with several addresses has one principal: as in Java, that
-    /// of its last address. May block.
+    /// Returns the host name that `_HOST` stands for in the principal of the member at `dialled`. A
+    /// member with several addresses has one principal: as in Java, that of its last address. May
+    /// block.
     fn principal_host(&self, dialled: &str) -> String {
         let lines = self.lines.lock().clone();
         let line = lines
@@ -208,6 +214,8 @@ impl MemberHosts {
         names.any(|name| name == instance || name.to_lowercase() == instance)
     }
 
+    /// Returns the canonical name of a listed host, or the host unchanged if names are not
+    /// canonicalized or the lookup fails. May block.
     fn canonical(&self, host: &str) -> String {
         if !self.canonicalizes {
             return host.to_owned();

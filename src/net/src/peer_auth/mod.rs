@@ -158,6 +158,8 @@ impl PeerAuth {
         Ok(read)
     }
 
+    /// Decides whether the connection may go on after an exchange. A failed or skipped exchange is
+    /// an error only if authentication is required.
     fn admit(&self, outcome: &Result<Option<String>, AuthError>) -> io::Result<()> {
         match outcome {
             Ok(None) if self.is_required => Err(denied(
@@ -170,8 +172,8 @@ impl PeerAuth {
         }
     }
 
-    /// Returns the authenticated user, or `None` if the peer skips the exchange.
-    /// On failure, sends an error status to the peer.
+    /// Runs the accepting side of the exchange. Returns the authenticated user, or `None` if the
+    /// peer skips the exchange. On failure, sends an error status to the peer.
     async fn exchange_as_server(
         &self,
         stream: &mut impl Stream,
@@ -206,6 +208,7 @@ impl PeerAuth {
     }
 }
 
+/// Runs the dialling side of DIGEST-MD5, and checks that the server knows the password too.
 async fn respond_to_challenge(stream: &mut impl Stream, login: &Login) -> Result<(), AuthError> {
     let challenge = round_trip(stream, b"", QuorumAuthPacket::IN_PROGRESS).await?;
     let client = Client::new(Service::MEMBERS, login, nonce().map_err(io::Error::other)?);
@@ -231,6 +234,8 @@ async fn round_trip(
     Ok(response.token)
 }
 
+/// Runs the accepting side of DIGEST-MD5. Returns the user, and the token that the caller sends
+/// with the final status.
 async fn challenge_and_verify(
     stream: &mut impl Stream,
     read: &mut BytesMut,
@@ -282,7 +287,8 @@ async fn send(stream: &mut impl Stream, status: i32, token: Option<&[u8]>) -> io
     stream.flush().await
 }
 
-/// Consumes exactly one message: bytes that follow the exchange may have arrived already.
+/// Reads one message of the exchange. Consumes exactly that message, because bytes that follow the
+/// exchange may have arrived already.
 async fn receive(stream: &mut impl Stream, read: &mut BytesMut) -> Result<Message, AuthError> {
     fill(stream, read, HEADER_BYTES).await?;
     let magic = read.get_i64();

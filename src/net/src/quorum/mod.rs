@@ -61,27 +61,30 @@ const GREETING_BYTES_MAX: usize = 4096;
 /// closed.
 const CONCURRENT_CHUNKS_MAX: usize = 8;
 /// How often a learner dials again after the configured delay, as in Java: a newly elected leader
-/// may not be listening yet. Here shorter delays come first, because both servers usually decide at
-/// the same time. Together they are longer than the 200 ms that a Java server waits after its last
-/// message before deciding.
+/// may not be listening yet.
 const DIAL_PAUSES: usize = 4;
+/// Shorter delays that come before the configured ones, because both servers usually decide at the
+/// same time. Together they are longer than the 200 ms that a Java server waits after its last
+/// message before deciding.
 const SHORT_PAUSES_MS: [u64; 5] = [5, 10, 20, 40, 75];
 
 /// Callbacks for link events. They run on the link's task, so they must not block for long.
 pub trait Events: Send + Sync + 'static {
     fn on_up(&self, link: &Arc<Link>);
-    /// The packets of one read, in order. A SNAP is always the last one. An error closes the link.
+    /// Handles the packets of one read, in order. A SNAP is always the last one. An error closes
+    /// the link.
     fn on_packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> io::Result<()>;
     /// More bytes of an incomplete packet have arrived.
     fn on_partial_packet(&self, link: &Arc<Link>);
-    /// More of the stream that follows a SNAP packet. Consumes as much as possible. Returns `true`
-    /// at the end of the stream.
+    /// Consumes as much as possible of the stream that follows a SNAP packet. Returns `true` at the
+    /// end of the stream.
     fn snapshot(&self, link: &Arc<Link>, bytes: &mut BytesMut) -> io::Result<bool>;
-    /// Backpressure: while this is false, the link is not read.
+    /// Whether the receiver can take more packets. While this is false, the link is not read.
     fn has_space(&self) -> bool {
         true
     }
-    /// The link's last event. `closing` is how long the close took.
+    /// Reports that the link has ended. This is the link's last event. `closing` is how long the
+    /// close took.
     fn on_down(&self, link: &Arc<Link>, closing: Duration);
 }
 
@@ -91,12 +94,16 @@ pub trait QueueMetrics: Send + Sync {
     fn record_sent(&self, packets: usize, waited: Duration);
 }
 
+/// One end of a connection between a learner and the member that it learns from. Any thread may
+/// queue packets and flush them.
 pub struct Link {
     pub id: LinkId,
     pub remote: SocketAddr,
     stream: PeerStream,
     queue: Mutex<SendQueue>,
+    /// Wakes the link's write loop.
     more: Notify,
+    /// Stops the link's read loop.
     close: Notify,
     /// The error with which [`Link::flush`] has closed the link, for the link's task to log.
     flush_error: OnceLock<io::ErrorKind>,
@@ -156,6 +163,8 @@ impl Link {
         peeked.is_ok_and(|bytes| bytes > 0)
     }
 
+    /// Waits until another connection evicts this link. Never completes on a link that this server
+    /// has dialled.
     async fn evicted(&self) {
         match &self.slot {
             Some(slot) => slot.lost().await,
@@ -181,6 +190,7 @@ impl Link {
         self.queue.lock().push_request(put);
     }
 
+    /// Queues data that is generated as the socket drains, such as a snapshot.
     pub fn send_chunks(&self, chunks: Box<dyn Chunks>) {
         self.queue.lock().push_chunks(chunks);
     }
@@ -202,6 +212,9 @@ impl Link {
 
     /// Writes what the socket accepts now, and leaves the rest to the link's task. Returns how many
     /// packets were queued.
+    ///
+    /// Writes nothing while the link's task is writing. Stubs and chunks are always left to that
+    /// task, because they need a blocking thread. A write error closes the link.
     pub fn flush(&self) -> usize {
         let mut queue = self.queue.lock();
         let packets = queue.packet_count();
@@ -347,8 +360,9 @@ impl Links {
         }
     }
 
-    /// Runs both directions of a connection until closed. `received` holds bytes that were already
-    /// read.
+    /// Makes a link of a connection, and runs both directions until the link is closed. Reports the
+    /// link's start and end to `events`, and logs an unexpected end. `received` holds bytes that
+    /// were already read. `slot` is set if a learner has dialled this server.
     pub async fn run(
         &self,
         stream: PeerStream,
@@ -429,7 +443,9 @@ impl Links {
         }
     }
 
-    /// A link's write loop.
+    /// Sends the queued items one by one, and sleeps while there are none. Returns when the link is
+    /// closed or a write fails. While this loop has work, `is_busy` keeps [`Link::flush`] from
+    /// writing to the socket too.
     async fn write(&self, link: &Link, silence: Duration) -> io::Result<()> {
         let mut output = link.stream.clone();
         loop {
@@ -474,6 +490,9 @@ impl Links {
         }
     }
 
+    /// Generates chunks on a blocking thread and sends them, until the last one. Sends urgent
+    /// packets between the chunks, also while a chunk is being generated, unless queued items are
+    /// pinned before them. Fails if the socket accepts nothing for `silence`.
     async fn write_chunks(
         &self,
         output: &mut (impl AsyncWriteExt + Unpin),
@@ -527,9 +546,17 @@ impl Links {
 enum End {
     /// The peer closed the connection, or the network failed.
     Left(io::Error),
+    /// This server has rejected the peer's input, or has evicted the link.
     Refused(io::Error),
 }
 
+/// Reads a link, and passes the packets to `events`. Returns only when the link has failed or the
+/// peer has closed it.
+///
+/// After a SNAP packet the bytes go to [`Events::snapshot`] until that stream ends. Bytes that
+/// leave a packet incomplete are reported at most every [`PART_PAUSE`], so that a large packet on a
+/// slow link counts as progress. After each [`YIELD_BYTES`] the task yields, and waits until
+/// `events` has space.
 async fn read(
     mut input: PeerStream,
     mut buffer: BytesMut,
@@ -613,7 +640,8 @@ async fn read(
     }
 }
 
-/// Decodes all complete packets up to a SNAP. Returns the kind of the last one.
+/// Decodes all complete packets into `packets`, and stops after a SNAP. Returns the kind of the
+/// last one. Fails if a packet is malformed or too large.
 fn decode_up_to_snapshot(
     buffer: &mut BytesMut,
     progress: &mut DecoderState,
@@ -677,7 +705,8 @@ impl InboundSlots {
     }
 }
 
-/// Accepts connections forever.
+/// Accepts connections forever, and passes each to `begin` with a slot for silent connections.
+/// Closes a connection for which there is no such slot.
 pub async fn accept(
     listener: Listener,
     slots: &InboundSlots,
@@ -707,7 +736,8 @@ pub struct Dialling {
 }
 
 impl Dialling {
-    /// One round of attempts. Each address gets an equal share of the timeout.
+    /// Tries each address once, and returns the first connection that completes the TLS handshake,
+    /// if there is one to do. Each address gets an equal share of the timeout.
     pub async fn once(
         &self,
         hosts: &[(String, u16)],
@@ -734,7 +764,8 @@ impl Dialling {
     }
 }
 
-/// Connects to the first of the leader's addresses that works.
+/// Connects to the first of the leader's addresses that works. Retries after short pauses, and then
+/// after the configured one, all within `dialling.limit`.
 pub async fn dial(
     hosts: &[(String, u16)],
     dialling: &Dialling,

@@ -31,6 +31,7 @@ pub trait Chunks: Send {
     fn next(&mut self, out: &mut BytesMut) -> io::Result<bool>;
 }
 
+/// One entry of a send queue.
 pub(super) enum Item {
     Packets(Batch),
     /// Packets among which are stubs, and the zxid of the first stub.
@@ -50,10 +51,13 @@ pub(super) struct Batch {
     pub(super) since: Option<Instant>,
 }
 
+/// What one link has yet to send, in three priorities: urgent packets, `items`, and forwarded
+/// requests.
 pub(super) struct SendQueue {
     items: VecDeque<Item>,
     /// Heartbeats, which overtake all but the first `pinned` items.
     urgent: Batch,
+    /// How many items at the front must be sent before any urgent packet.
     pinned: usize,
     /// Forwarded client requests. Sent only when `items` is empty.
     requests: VecDeque<Batch>,
@@ -95,6 +99,9 @@ impl SendQueue {
         }
     }
 
+    /// Appends a packet to the last batch, or to a new one. A PROPOSAL or INFORM becomes a stub if
+    /// the queue exceeds its share of the account, or if the last batch has stubs and room for
+    /// more. Does nothing on a closed queue.
     pub(super) fn push(&mut self, packet: &QuorumPacket) {
         if self.is_closed {
             return;
@@ -159,6 +166,7 @@ impl SendQueue {
         (self.pinned == 0 && self.urgent.count > 0).then(|| std::mem::take(&mut self.urgent))
     }
 
+    /// Appends a forwarded request, which `put` encodes. Does nothing on a closed queue.
     pub(super) fn push_request(&mut self, put: impl FnOnce(&mut BytesMut)) {
         if self.is_closed {
             return;
@@ -233,6 +241,8 @@ impl SendQueue {
         self.bytes
     }
 
+    /// The number of queued packets and requests, without chunks and without the urgent packets
+    /// that are not among the items yet.
     pub(super) fn packet_count(&self) -> usize {
         let counts = self.items.iter().map(|item| match item {
             Item::Packets(batch) | Item::Stubs(batch, _) => batch.count,
@@ -242,6 +252,7 @@ impl SendQueue {
         counts.chain(requests).sum()
     }
 
+    /// The zxid of the oldest stub that is queued or being sent.
     pub(super) fn first_stub(&self) -> Option<Zxid> {
         let queued = || self.items.iter().find_map(Item::first_stub);
         self.stub_in_progress.or_else(queued)
@@ -323,6 +334,7 @@ impl Batch {
         Ok(sent)
     }
 
+    /// Sends the whole batch, and waits for the socket as necessary.
     pub(super) async fn send(&mut self, stream: &PeerStream) -> io::Result<()> {
         while self.len() > 0 {
             match self.try_send(stream) {
