@@ -40,13 +40,18 @@ pub(crate) struct Responses {
     uncovered: VecDeque<SessionTime>,
 }
 
+/// Which of the learners that take leases get a new lease.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Recipients {
+    All,
+    /// The learners that wait for a lease which can now be granted. See [`Grant::is_due`].
+    Waiting,
+}
+
 impl Leases {
-    /// Sends a lease to each learner that `is_due` at this member's contact.
-    pub(crate) fn renew_leases(
-        &mut self,
-        is_due: fn(&Grant, SessionTime) -> bool,
-        ctx: &mut Context<'_>,
-    ) {
+    /// Sends a LEASE to the `recipients`, if this member grants leases. A leader first updates its
+    /// own contact, because a learner's lease covers only responses from before that contact.
+    pub(crate) fn renew_leases(&mut self, recipients: Recipients, ctx: &mut Context<'_>) {
         let Some(interval) = ctx.settings.interval else {
             return;
         };
@@ -57,7 +62,8 @@ impl Leases {
 
         let contact = self.contact;
         for (link, learner) in &mut self.learners {
-            if learner.greeting.is_leased() && is_due(&learner.grant, contact) {
+            let is_recipient = recipients == Recipients::All || learner.grant.is_due(contact);
+            if learner.greeting.is_leased() && is_recipient {
                 let lease = Lease {
                     interval_ms: interval.millis_i64(),
                     responses: learner.grant.cover(contact),
@@ -97,7 +103,7 @@ impl Leases {
         };
     }
 
-    pub(crate) fn take_lease(&mut self, lease: Lease, now: SessionTime) {
+    pub(crate) fn accept_lease(&mut self, lease: Lease, now: SessionTime) {
         let LeaseRole::Learning { responses, .. } = &mut self.role else {
             return;
         };

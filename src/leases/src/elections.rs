@@ -8,7 +8,7 @@ use base::time::{AsMillis, SessionTime, millis};
 use proto::Trailing;
 use proto::additions::lease::{IdRange, SessionUpdate, Silence};
 
-use crate::contact::{Grant, Responses};
+use crate::contact::{Grant, Recipients, Responses};
 use crate::reports::repeat_touches;
 use crate::{Context, Learner, LearnerGreeting, LeaseRole, Leases, Output, Terms};
 
@@ -100,7 +100,7 @@ impl Leases {
                 self.mixed_at = ctx.now;
             }
             // The leader may fail before its next heartbeat.
-            self.renew_leases(|_, _| true, ctx);
+            self.renew_leases(Recipients::All, ctx);
         } else if self.leads() && greeting.is_follower {
             self.send_silences(link, ctx);
         }
@@ -158,7 +158,7 @@ impl Leases {
 
     fn spread_silences(&self, ctx: &mut Context<'_>) {
         for part in self.silences_in_parts(ctx) {
-            self.tell_followers(&part, ctx);
+            self.send_to_followers(&part, ctx);
         }
     }
 

@@ -39,7 +39,7 @@ use base::ids::{LinkId, ServerId};
 use base::time::SessionTime;
 use bounds::LastReport;
 pub use bounds::{latest_expiry, lease, timeout_min};
-use contact::{Grant, Responses};
+use contact::{Grant, Recipients, Responses};
 use elections::Knowledge;
 use proto::additions::lease::{Lease, Lessee, ReportAge, SessionUpdate};
 use proto::quorum::{PacketKind, QuorumPacket, Touch};
@@ -216,7 +216,7 @@ impl Leases {
             Input::RoleEnded => self.end_role(),
             Input::Joined(link, greeting) => self.on_joined(link, greeting, ctx),
             Input::Left(link) => drop(self.learners.remove(&link)),
-            Input::Heartbeat => self.renew_leases(|_, _| true, ctx),
+            Input::Heartbeat => self.renew_leases(Recipients::All, ctx),
             Input::Ping(link) => {
                 self.spread_touches(ctx);
                 if let Some(learner) = self.learners.get_mut(&link) {
@@ -226,11 +226,11 @@ impl Leases {
             Input::Touches(link, touches) => self.read_touches(link, touches, ctx),
             Input::Responded { link, is_waiting } => {
                 self.record_report(link, is_waiting, ctx.now);
-                self.renew_leases(Grant::is_due, ctx);
+                self.renew_leases(Recipients::Waiting, ctx);
             }
             Input::Update(link, update) => self.read_update(link, update, ctx),
             Input::Report { is_response } => self.report(is_response, ctx),
-            Input::Lease(lease) => self.take_lease(lease, ctx.now),
+            Input::Lease(lease) => self.accept_lease(lease, ctx.now),
             Input::Sweep => {
                 // The leases behind older reports have ended for every session.
                 let since = ctx.now - ctx.settings.timeout_max;
@@ -325,7 +325,7 @@ impl Leases {
         matches!(self.role, LeaseRole::Leading { .. })
     }
 
-    fn tell_followers(&self, update: &SessionUpdate, ctx: &mut Context<'_>) {
+    fn send_to_followers(&self, update: &SessionUpdate, ctx: &mut Context<'_>) {
         for (link, learner) in &self.learners {
             if learner.greeting.is_follower && learner.greeting.is_leased() {
                 ctx.out.push(Output::Update(*link, update.clone()));

@@ -147,7 +147,7 @@ impl Leases {
                 ages_ms,
                 ..SessionUpdate::default()
             };
-            self.tell_followers(&update, ctx);
+            self.send_to_followers(&update, ctx);
         }
     }
 
