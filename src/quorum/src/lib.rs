@@ -5,7 +5,7 @@
 //! This crate decides only what depends on the contents of the tree or the stores. No thread owns
 //! the state machine: whichever thread has an input takes the lock around it (the **core**), steps,
 //! and puts packets and writes into the outbox. Slow work, such as applying, is deferred:
-//! it runs in order after the core is released (`do_one` in `driver`).
+//! it runs in order after the core is released (`run_action` in `driver`).
 //!
 //! Each part is a folder, and owns its state. [`QuorumPeer::new`] wires the parts, and `driver`
 //! calls them. A part reaches the driver only through a `DriverHandle`. `status` only observes.

@@ -20,7 +20,7 @@ use zab::{Input, Mark, Output, Write};
 use super::Core;
 use crate::election::Duplicates;
 use crate::role::DriverRole;
-use crate::status::Heard;
+use crate::status::LeaderPacketMetrics;
 use crate::{QuorumPeer, recovery};
 
 /// Backpressure for a syncing learner: the link is not read while more bytes than this wait for the
@@ -73,7 +73,7 @@ impl QuorumPeer {
     }
 
     /// Feeds the sync requests of the leader's own clients to the state machine.
-    fn ask_for_syncs(&self, core: &mut Core) {
+    fn submit_own_syncs(&self, core: &mut Core) {
         for last in self.replica.take_syncs() {
             self.step(core, Input::SyncHere(last));
         }
@@ -107,7 +107,7 @@ impl Quorum for QuorumPeer {
             return;
         };
 
-        self.ask_for_syncs(&mut core);
+        self.submit_own_syncs(&mut core);
         if let DriverRole::Leading { acks, .. } = &mut core.role {
             acks.on_proposed(&txns);
         }
@@ -133,7 +133,7 @@ impl Quorum for QuorumPeer {
 
     fn sync(&self) {
         let mut core = self.core.lock();
-        self.ask_for_syncs(&mut core);
+        self.submit_own_syncs(&mut core);
         self.finish(core);
     }
 }
@@ -180,7 +180,7 @@ pub(super) struct FromLeader {
     /// The id of the server at the other end. `None` if that is a follower that serves observers.
     pub server: Option<ServerId>,
     /// For latency metrics and the clock skew warning.
-    pub heard: Mutex<Heard>,
+    pub packet_metrics: Mutex<LeaderPacketMetrics>,
 }
 
 impl FromLeader {
@@ -206,7 +206,7 @@ impl Events for FromLeader {
 
     fn on_packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> io::Result<()> {
         for packet in &*packets {
-            check(packet).map_err(|wrong| {
+            validate_txn(packet).map_err(|wrong| {
                 let kind = packet.kind;
                 let zxid = packet.zxid;
                 io::Error::other(format!(
@@ -219,7 +219,7 @@ impl Events for FromLeader {
         if self.member.forwarding.upstream_id() == Some(link.id) {
             let metrics = &self.member.context.stats.metrics;
             let skew = self
-                .heard
+                .packet_metrics
                 .lock()
                 .on_packets(packets, WallTime::now(), metrics);
             if let Some(ms) = skew {
@@ -277,7 +277,7 @@ fn keep_last_acks(packets: &mut Vec<QuorumPacket>) {
 
 /// Validates the transaction in a leader's packet, because the transaction is later logged and
 /// applied unchecked.
-fn check(packet: &QuorumPacket) -> io::Result<()> {
+fn validate_txn(packet: &QuorumPacket) -> io::Result<()> {
     let activated;
     let txn = match packet.kind {
         PacketKind::PROPOSAL | PacketKind::INFORM => packet.data_or_empty(),
@@ -328,7 +328,7 @@ mod tests {
         for (bytes, wrong) in cases {
             for kind in [PacketKind::PROPOSAL, PacketKind::INFORM] {
                 let packet = QuorumPacket::with_data(kind, Zxid(ZXID), bytes.to_vec());
-                let said = check(&packet)
+                let said = validate_txn(&packet)
                     .err()
                     .map_or(String::new(), |e| e.to_string());
                 assert!(
@@ -338,11 +338,11 @@ mod tests {
             }
             let kind = PacketKind::INFORMANDACTIVATE;
             let packet = QuorumPacket::with_designated_leader(kind, Zxid(ZXID), ServerId(1), bytes);
-            assert_eq!(check(&packet).is_ok(), wrong.is_empty());
+            assert_eq!(validate_txn(&packet).is_ok(), wrong.is_empty());
         }
         let without_leader =
             QuorumPacket::with_data(PacketKind::INFORMANDACTIVATE, Zxid(ZXID), vec![1]);
-        assert!(check(&without_leader).is_err());
-        assert!(check(&QuorumPacket::new(PacketKind::COMMIT, Zxid(ZXID))).is_ok());
+        assert!(validate_txn(&without_leader).is_err());
+        assert!(validate_txn(&QuorumPacket::new(PacketKind::COMMIT, Zxid(ZXID))).is_ok());
     }
 }

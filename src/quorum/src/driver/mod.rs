@@ -15,7 +15,7 @@ mod feed;
 pub(crate) mod inputs;
 mod order;
 mod outbox;
-mod roles;
+pub(crate) mod roles;
 mod shutdown;
 mod timer;
 
@@ -387,7 +387,7 @@ impl QuorumPeer {
     pub(crate) fn run_deferred(&self) {
         let swap = |doing: &mut _| std::mem::swap(&mut self.core.lock().outbox.deferred, doing);
         let is_more_left = || !self.core.lock().outbox.deferred.is_empty();
-        let do_one = |action| self.do_one(action);
+        let do_one = |action| self.run_action(action);
         if self.deferred.run(swap, is_more_left, do_one) {
             self.run_deferred_later();
         }
@@ -398,7 +398,7 @@ impl QuorumPeer {
         self.feed.spawn(async move { member.run_deferred() });
     }
 
-    fn do_one(&self, action: Deferred) {
+    fn run_action(&self, action: Deferred) {
         match action {
             Deferred::Deliver(zxid) => {
                 if let Err(e) = self.replica.deliver(zxid) {

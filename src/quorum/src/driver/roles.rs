@@ -24,6 +24,14 @@ use crate::role::DriverRole;
 use crate::status::LearnerQueueMetrics;
 use crate::{Listeners, QuorumPeer};
 
+/// Whether an append to the log waits for the disk.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AppendMode {
+    Fsync,
+    /// Only for a serving observer with `syncEnabled=false`.
+    NoFsync,
+}
+
 impl QuorumPeer {
     /// Starts the first election.
     pub fn begin(self: &Arc<Self>, inbox: ElectionInbox, listeners: impl Listeners + 'static) {
@@ -61,7 +69,7 @@ impl QuorumPeer {
 
         // Even for an observer, because the ACK of NEWLEADER counts if a proposed configuration
         // makes this server a voter.
-        self.wait_for_the_disk(core, true);
+        self.set_append_mode(core, AppendMode::Fsync);
         core.extensions.on_role_ended();
         core.left_at.get_or_insert_with(Instant::now);
         if status == Status::Looking {
@@ -114,11 +122,11 @@ impl QuorumPeer {
     }
 
     /// Sets whether appends wait for the disk, from the next append on. Earlier appends are durable
-    /// after [`QuorumPeer::on_disk_ready`].
-    pub(crate) fn wait_for_the_disk(&self, core: &mut Core, sync_on_append: bool) {
+    /// after [`QuorumPeer::await_durable_log`].
+    pub(crate) fn set_append_mode(&self, core: &mut Core, mode: AppendMode) {
         if self.settings.observes_lazily {
             core.outbox.log_job(JobLength::Short, move |log| {
-                log.set_sync_on_append(sync_on_append)
+                log.set_sync_on_append(mode == AppendMode::Fsync)
             });
         }
     }
@@ -126,7 +134,7 @@ impl QuorumPeer {
     /// Waits until the log is as durable as the current role requires. Await this before reporting
     /// the log's contents to other servers: an observer that becomes a voter acknowledges earlier
     /// log entries.
-    pub(crate) async fn on_disk_ready(&self) {
+    pub(crate) async fn await_durable_log(&self) {
         if self.settings.observes_lazily {
             let (done, ready) = oneshot::channel();
             self.replica.log_job(
@@ -176,13 +184,13 @@ impl QuorumPeer {
             member: member.clone(),
             leader,
             server: matches!(destination, Destination::Leader(_)).then_some(leader),
-            heard: Default::default(),
+            packet_metrics: Default::default(),
         });
 
         *dialing = Some(Task(self.feed.spawn(async move {
             tokio::time::sleep(delay).await;
             let _ = last_role_ends.await;
-            member.on_disk_ready().await;
+            member.await_durable_log().await;
             if let Err(e) = member.links.clone().dial(destination, events).await {
                 tracing::warn!("cannot reach the leader, server {leader}: {e}");
                 member.input(Input::Unreachable(leader));
@@ -242,7 +250,7 @@ impl QuorumPeer {
         core.monitor.on_serving(&core.peer, epoch);
 
         if matches!(status, Status::Observing(_)) {
-            self.wait_for_the_disk(core, false);
+            self.set_append_mode(core, AppendMode::NoFsync);
         }
         core.extensions.serve(&core.peer, &mut core.outbox);
         self.listen(core);
@@ -262,7 +270,7 @@ impl QuorumPeer {
 
     pub(super) fn lead(&self, epoch: Epoch) {
         self.records.mark_tree_exact();
-        self.show_configuration();
+        self.overwrite_config_znode();
         self.publish_members();
 
         self.core.lock().sessions.restore_gate();
@@ -280,7 +288,7 @@ impl QuorumPeer {
     pub(super) fn learn(&self, epoch: Epoch, status: Status, upstream: LinkId) {
         self.records.mark_tree_exact();
         self.forwarding.start(status, upstream);
-        self.show_configuration();
+        self.overwrite_config_znode();
 
         self.core.lock().sessions.restore_gate();
         self.replica.set_role(NewRole::Learner(epoch));
@@ -298,7 +306,7 @@ impl QuorumPeer {
 
     /// Overwrites the config znode with the committed configuration. The tree's own copy is not
     /// trusted, because a snapshot may come from a server with different formatting.
-    fn show_configuration(&self) {
+    fn overwrite_config_znode(&self) {
         let committed = self.core.lock().peer.committed_config().clone();
         self.replica.set_configuration(&committed);
     }

@@ -56,7 +56,7 @@ impl Duplicates {
     ) {
         if said.state == PeerState::Looking
             && let Some(bond) = bond_with(peer, from)
-            && self.note_and_judge(from, bond, Instant::now())
+            && self.count_notification(from, bond, Instant::now())
         {
             let text = format!(
                 "two processes have the myid {from}: server {from} is part of the ensemble, and another process asks \
@@ -67,7 +67,7 @@ impl Duplicates {
         }
     }
 
-    fn note_and_judge(&mut self, id: ServerId, bond: Bond, now: Instant) -> bool {
+    fn count_notification(&mut self, id: ServerId, bond: Bond, now: Instant) -> bool {
         self.suspects.retain(|other, known| {
             now - known.last < QUIET && (*other != id || known.bond == bond)
         });
@@ -108,7 +108,7 @@ mod tests {
         let began = Instant::now();
         notifications.into_iter().any(|(second, link)| {
             let at = began + Duration::from_secs(second);
-            duplicates.note_and_judge(ServerId(2), (Epoch(1), Some(LinkId(link))), at)
+            duplicates.count_notification(ServerId(2), (Epoch(1), Some(LinkId(link))), at)
         })
     }
 

@@ -42,7 +42,7 @@ pub(crate) struct Backlog {
     in_flight: VecDeque<(i64, usize)>,
     in_flight_bytes: usize,
     /// When this learner last exhausted a time slice.
-    stopped_at: Option<Instant>,
+    paused_at: Option<Instant>,
     _poller: Task,
 }
 
@@ -57,7 +57,7 @@ impl Backlog {
     }
 
     fn is_paused(&self) -> bool {
-        self.stopped_at
+        self.paused_at
             .is_some_and(|at| at.elapsed() < POLL_INTERVAL)
     }
 
@@ -94,8 +94,8 @@ impl Backlog {
     }
 
     /// Requeues requests that were dequeued but not handled before the time slice ended.
-    pub(crate) fn stop(&mut self, left: Vec<QuorumPacket>) {
-        self.stopped_at = Some(Instant::now());
+    pub(crate) fn pause(&mut self, left: Vec<QuorumPacket>) {
+        self.paused_at = Some(Instant::now());
         for packet in left.into_iter().rev() {
             let bytes = bytes_of(&packet);
             self.waiting_bytes += bytes;
@@ -114,7 +114,7 @@ fn bytes_of(packet: &QuorumPacket) -> usize {
 
 /// Replaces a write of this session with one that every leader rejects: deleting the root. The
 /// write cannot simply be dropped, because a learner expects one transaction per write.
-fn cancel(packet: &mut QuorumPacket, session: SessionId) {
+fn cancel_write(packet: &mut QuorumPacket, session: SessionId) {
     const KEPT: [OpCode; 3] = [OpCode::SYNC, OpCode::CREATE_SESSION, OpCode::CLOSE_SESSION];
     if packet.kind == PacketKind::REQUEST
         && let Ok(mut request) = ForwardedRequest::decode(packet)
@@ -157,7 +157,7 @@ impl Forwarding {
             charge: self.context.settings.memory.backlogs.reserve(0),
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
-            stopped_at: None,
+            paused_at: None,
             _poller: Task(poller),
         }
     }
@@ -178,7 +178,7 @@ impl Forwarding {
         let mut taken = backlog.take(done, share);
         if !taken.is_empty() {
             if let Some(handled) = self.handle(link, &taken, upstream) {
-                backlog.stop(taken.split_off(handled));
+                backlog.pause(taken.split_off(handled));
             }
 
             let (_, last) = self.positions(upstream);
@@ -207,7 +207,7 @@ impl Forwarding {
         let mut backlogs = self.backlogs.lock();
         for (_, backlog) in backlogs.iter_mut().filter(|(id, _)| Some(**id) != to) {
             for packet in &mut backlog.waiting {
-                cancel(packet, session);
+                cancel_write(packet, session);
             }
             backlog.waiting_bytes = backlog.waiting.iter().map(bytes_of).sum();
             backlog.update_charge();

@@ -185,7 +185,7 @@ impl Forwarding {
                 // The time slice is used up, so the rest goes into a backlog that starts paused.
                 packets.drain(..handled);
                 let mut backlog = self.new_backlog(id);
-                backlog.stop(Vec::new());
+                backlog.pause(Vec::new());
                 backlog
             }
         };

@@ -61,7 +61,7 @@ impl LearnerPort {
 
 impl Links {
     async fn accept(self: Arc<Self>, host: String, port: u16, events: Arc<dyn Events>) {
-        let listener = self.listener(&host, port).await;
+        let listener = self.bind_with_retry(&host, port).await;
         quorum::accept(listener, &self.inbound, |stream, remote, slot| {
             let links = self.clone();
             let events = events.clone();
@@ -76,7 +76,7 @@ impl Links {
 
     /// Binds the port for learners. Retries until successful or aborted, because an unreachable
     /// leader is useless.
-    async fn listener(&self, host: &str, port: u16) -> Listener {
+    async fn bind_with_retry(&self, host: &str, port: u16) -> Listener {
         let on_all = self.settings.listen_on_all_addresses;
         for attempt in 1_u64.. {
             match quorum::listen(host, port, on_all, self.settings.dialling.family).await {
@@ -102,14 +102,14 @@ impl Links {
         events: Arc<dyn Events>,
     ) -> io::Result<()> {
         let settings = &self.settings;
-        let hear = async {
+        let handshake = async {
             if is_probe(&stream).await {
                 Ok(None)
             } else {
-                self.hear(stream, remote).await.map(Some)
+                self.handshake(stream, remote).await.map(Some)
             }
         };
-        let Some((stream, received)) = slot.wait(settings.handshake_limit, hear).await? else {
+        let Some((stream, received)) = slot.wait(settings.handshake_limit, handshake).await? else {
             tracing::debug!(
                 "{remote} connected to the quorum port and disconnected without sending data"
             );
@@ -127,7 +127,7 @@ impl Links {
 
     /// Performs the TLS handshake and authentication, then waits for the start of the learner's
     /// first packet.
-    async fn hear(
+    async fn handshake(
         &self,
         stream: TcpStream,
         remote: SocketAddr,

@@ -79,7 +79,7 @@ impl Links {
         let (stream, remote) = match to {
             Destination::Leader(hosts) => {
                 let dial = quorum::dial(&hosts, &self.settings.dialling, &self.settings.security);
-                self.prove(dial.await?, &hosts).await?
+                self.authenticate(dial.await?, &hosts).await?
             }
             Destination::Followers(masters) => self.connect_to_one(masters).await?,
         };
@@ -122,11 +122,15 @@ impl Links {
     async fn connect_once(&self, addresses: &Addresses) -> io::Result<Connection> {
         let settings = &self.settings;
         let dialled = settings.dialling.once(addresses, &settings.security);
-        self.prove(dialled.await?, addresses).await
+        self.authenticate(dialled.await?, addresses).await
     }
 
     /// Authenticates this member to the member with these addresses, if required.
-    async fn prove(&self, connection: Connection, hosts: &Addresses) -> io::Result<Connection> {
+    async fn authenticate(
+        &self,
+        connection: Connection,
+        hosts: &Addresses,
+    ) -> io::Result<Connection> {
         let (mut stream, remote) = connection;
         if let (Some(auth), Some((host, _))) = (&self.settings.auth, hosts.last()) {
             let proof = auth.prove(&mut stream, host, remote);

@@ -45,7 +45,7 @@ impl ConfigFiles {
     /// Backs up a zoo.cfg that still lists the members, because the file will be rewritten. Also
     /// probes whether zoo.cfg can be replaced; if not, new configurations are written under
     /// dataDir.
-    pub(crate) fn of(config: &Config, id: ServerId) -> Result<Option<ConfigFiles>, JoinError> {
+    pub(crate) fn open(config: &Config, id: ServerId) -> Result<Option<ConfigFiles>, JoinError> {
         if !config.reconfig_enabled {
             return Ok(None);
         }
@@ -70,14 +70,14 @@ impl ConfigFiles {
             discarded: None,
         };
 
-        let is_kept =
+        let is_stored_in_data_dir =
             dynamic::newest_in_data_dir(&config.data_dir).is_some_and(|(_, kept)| kept == version);
-        let replaced = if is_kept {
+        let replaced = if is_stored_in_data_dir {
             Ok(())
         } else {
             files.files.try_to_replace()
         };
-        if is_kept || replaced.is_err() {
+        if is_stored_in_data_dir || replaced.is_err() {
             files.files = DynamicFiles::in_data_dir(&config.data_dir, id);
             files.is_in_data_dir = true;
         }
@@ -95,7 +95,7 @@ impl ConfigFiles {
                     files.see(seen)?;
                 }
             }
-            Ok(()) if !is_kept && config.ensemble.dynamic_config_file.is_none() => {
+            Ok(()) if !is_stored_in_data_dir && config.ensemble.dynamic_config_file.is_none() => {
                 let copied = files.files.back_up();
                 copied.map_err(|error| files.failed("backing up zoo.cfg", &error))?;
             }
@@ -142,7 +142,7 @@ impl ConfigFiles {
     pub(crate) fn see(&mut self, members: &Membership) -> Result<(), StorageError> {
         self.remove_discarded_lists()?;
         self.seen_version = members.version;
-        if self.unwritten.is_some() && is_first(members) {
+        if self.unwritten.is_some() && is_initial(members) {
             return Ok(());
         }
 
@@ -156,7 +156,7 @@ impl ConfigFiles {
     pub(crate) fn commit(&mut self, members: &Membership) -> Result<(), StorageError> {
         self.remove_discarded_lists()?;
         self.seen_version = self.seen_version.max(members.version);
-        if self.unwritten.is_some() && is_first(members) {
+        if self.unwritten.is_some() && is_initial(members) {
             self.unwritten = Some(members.clone());
             return Ok(());
         }
@@ -187,7 +187,7 @@ impl ConfigFiles {
 }
 
 /// Whether this is the operator's initial configuration, which also gets a version from the leader.
-fn is_first(members: &Membership) -> bool {
+fn is_initial(members: &Membership) -> bool {
     members.version.counter() == 0
 }
 
@@ -228,7 +228,7 @@ mod tests {
     fn start(dir: &tempfile::TempDir) -> (Config, ConfigFiles) {
         let zoo_cfg = dir.path().join("zoo.cfg");
         let (config, _) = Config::load(&zoo_cfg, &SystemProperties::default()).unwrap();
-        let files = ConfigFiles::of(&config, ServerId(1)).unwrap().unwrap();
+        let files = ConfigFiles::open(&config, ServerId(1)).unwrap().unwrap();
         (config, files)
     }
 
@@ -246,7 +246,7 @@ mod tests {
 
         let (mut config, _) = start(&dir);
         config.membership.version = Zxid::ZERO;
-        let mut files = ConfigFiles::of(&config, ServerId(1)).unwrap().unwrap();
+        let mut files = ConfigFiles::open(&config, ServerId(1)).unwrap().unwrap();
         files.discard_lists_at_next_write(&config);
         assert_eq!(known(&dir), (discarded, None));
 
@@ -331,7 +331,7 @@ mod tests {
         std::fs::write(dir.join("zoo.cfg.dynamic.5"), lines(ports[0])).unwrap();
         std::fs::write(dir.join("myid"), "1").unwrap();
         let load = || Config::load(&dir.join("zoo.cfg"), &SystemProperties::default());
-        let mut files = ConfigFiles::of(&load().unwrap().0, id).unwrap().unwrap();
+        let mut files = ConfigFiles::open(&load().unwrap().0, id).unwrap().unwrap();
         if !is_replaced {
             files.files = DynamicFiles::in_data_dir(dir, id);
         }

@@ -25,14 +25,14 @@ impl Records {
         mut stores: Stores,
         has_dropped_version: bool,
     ) -> Result<(Arc<Records>, Durable), JoinError> {
-        let mut config_files = ConfigFiles::of(config, id)?;
+        let mut config_files = ConfigFiles::open(config, id)?;
         if has_dropped_version && let Some(files) = &mut config_files {
             files.discard_lists_at_next_write(config);
         }
 
         let delivered = pipeline.context().tree.read().applied_zxid();
         start_as_member(&mut stores)?;
-        let durable = durable(config, config_files.as_ref(), &mut stores, delivered)?;
+        let durable = read_durable(config, config_files.as_ref(), &mut stores, delivered)?;
 
         let records = Records {
             context: pipeline.context().clone(),
@@ -86,7 +86,7 @@ pub(crate) fn without_discarded_version(config: &Config, stores: &Stores) -> Opt
 /// The durable state. A missing epoch file defaults to the epoch of the last transaction. That
 /// epoch can also be higher than the files say, because a standalone server's counter overflows
 /// into the next epoch.
-fn durable(
+fn read_durable(
     config: &Config,
     config_files: Option<&ConfigFiles>,
     stores: &mut Stores,

@@ -50,13 +50,13 @@ impl Skew {
 
 /// Measures the latency of the leader's packets, by comparing the two servers' wall clocks.
 #[derive(Default)]
-pub(crate) struct Heard {
+pub(crate) struct LeaderPacketMetrics {
     skew: Skew,
     /// The zxid and creation time of each proposal.
     uncommitted: VecDeque<(Zxid, WallTime)>,
 }
 
-impl Heard {
+impl LeaderPacketMetrics {
     /// Records packets that arrived together at `now`. Returns how many milliseconds this clock is
     /// ahead of the leader's, if the skew should be logged now.
     pub(crate) fn on_packets(
@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn proposal_and_commit_latency_start_at_creation() {
-        let mut heard = Heard::default();
+        let mut heard = LeaderPacketMetrics::default();
         let metrics = Metrics::default();
         let sums = |metrics: &Metrics| {
             let proposed = metrics.proposal_latency.totals();
@@ -250,7 +250,7 @@ mod tests {
         // Every proposal is created at time 3. `first` is the first arrival time, `told` the
         // expected skew.
         for (first, told) in [(4, None), (5003, Some(5000)), (-4997, Some(-5000))] {
-            let mut heard = Heard::default();
+            let mut heard = LeaderPacketMetrics::default();
             let first = WallTime::from_millis(first);
             let late = first + SKEW_MEASURED;
             assert_eq!(heard.on_packets(&proposal, first, &metrics), None);

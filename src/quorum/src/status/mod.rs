@@ -13,7 +13,7 @@ use std::time::Duration;
 
 pub(crate) use acks::Acks;
 use base::ids::ServerId;
-pub(crate) use metrics::{Heard, LearnerQueueMetrics};
+pub(crate) use metrics::{LeaderPacketMetrics, LearnerQueueMetrics};
 pub(crate) use monitor::Monitor;
 use net::election::ElectionNet;
 use proto::membership::{ListenAddress, ServerLine};

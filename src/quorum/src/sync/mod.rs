@@ -172,10 +172,10 @@ impl Synchroniser {
             .inspect_err(|_| files.fall_back_to_log())?;
 
         let diverged = self.record_divergence(verdict())?;
-        if diverged.is_none() && self.leads_up_to(zxid, log.last_zxid()) {
+        if diverged.is_none() && self.may_keep_log(zxid, log.last_zxid()) {
             install.keep_history();
         }
-        self.keep_replaced_data(&install, log.last_zxid(), diverged)?;
+        self.quarantine_replaced_data(&install, log.last_zxid(), diverged)?;
 
         // Read these first, because the installation clears the damage and moves the end of the
         // log.

@@ -71,7 +71,7 @@ impl Synchroniser {
     /// Whether the log, which ends at `last`, may stay beside the leader's snapshot. A log that
     /// lacks transactions may not, because after a return to Java, Java would send a DIFF across
     /// the gap (ZOOKEEPER-2846).
-    pub(super) fn leads_up_to(&self, snapshot: Zxid, last: Zxid) -> bool {
+    pub(super) fn may_keep_log(&self, snapshot: Zxid, last: Zxid) -> bool {
         let epoch = self.records.epochs.read(|epochs| {
             // Restored files may have other transactions under the same zxids.
             let is_restored = epochs.is_restored() || epochs.record().standing.is_lost();
@@ -103,7 +103,7 @@ impl Synchroniser {
 
     /// Decides whether the files that the leader's snapshot replaces go into the quarantine. Their
     /// log ends at `last`.
-    pub(super) fn keep_replaced_data(
+    pub(super) fn quarantine_replaced_data(
         &self,
         install: &Install,
         last: Zxid,
@@ -111,7 +111,7 @@ impl Synchroniser {
     ) -> Result<(), StorageError> {
         let Records { epochs, files, .. } = &*self.records;
         if let Some(history) = files.history_without_log() {
-            self.keep_history_without_log(install, &history)?;
+            self.quarantine_history_without_log(install, &history)?;
         }
         if files.damage().is_some() {
             return epochs.write(|epochs| install.replace_damaged(epochs));
@@ -128,7 +128,7 @@ impl Synchroniser {
         let lacks_end_of_copy = epochs.read(|epochs| epochs.record().standing.is_lost())
             && self.leader_history.lock().has(last) == Some(false);
         let end = match has {
-            Some(false) => return self.keep_lost_writes(install, committed),
+            Some(false) => return self.quarantine_lost_writes(install, committed),
             Some(true) | None if self.may_have_reused_zxids() => last,
             Some(true) if !lacks_end_of_copy => return Ok(()),
             // A mere possibility arises on ordinary days, and must not fill the disk with copies.
@@ -141,7 +141,7 @@ impl Synchroniser {
 
     /// Keeps the dataDir of a member whose log is missing as expected, unless the leader provably
     /// has all of it.
-    fn keep_history_without_log(
+    fn quarantine_history_without_log(
         &self,
         install: &Install,
         history: &HistoryWithoutLog,
@@ -158,7 +158,7 @@ impl Synchroniser {
 
         let has = self.leader_history.lock().has(committed);
         if has == Some(false) || own.fork(leader).is_some() {
-            self.keep_lost_writes(install, committed)
+            self.quarantine_lost_writes(install, committed)
         } else if has == Some(true) && leader.has_end_of(own) {
             Ok(())
         } else {
@@ -167,7 +167,11 @@ impl Synchroniser {
     }
 
     /// Keeps files with committed transactions that the leader lacks, and raises the alarm.
-    fn keep_lost_writes(&self, install: &Install, committed: Zxid) -> Result<(), StorageError> {
+    fn quarantine_lost_writes(
+        &self,
+        install: &Install,
+        committed: Zxid,
+    ) -> Result<(), StorageError> {
         let why = leader_lacks("lacks", committed);
         install.keep_old(Reason::Replaced, &why)?;
 

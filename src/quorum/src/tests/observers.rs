@@ -1,6 +1,7 @@
 //! Tests of an observer's durability, and of its temporary connections to the leader.
 
 use super::*;
+use crate::driver::roles::AppendMode;
 
 /// A serving observer need not wait for the disk. A voter must, regardless of the configuration.
 #[tokio::test]
@@ -24,10 +25,10 @@ async fn sync_enabled_false_applies_only_to_observers() {
         while member.context.role() != PipelineRole::Learner {
             tokio::task::yield_now().await;
         }
-        member.on_disk_ready().await;
+        member.await_durable_log().await;
         assert_eq!(learner.log.sync_on_append(), waits, "{role} {lines}");
-        member.wait_for_the_disk(&mut member.core.lock(), true);
-        member.on_disk_ready().await;
+        member.set_append_mode(&mut member.core.lock(), AppendMode::Fsync);
+        member.await_durable_log().await;
         assert!(learner.log.sync_on_append(), "as a voter");
         member.leave();
         learner.disk.stop();
