@@ -8,19 +8,20 @@ use std::time::Duration;
 
 use base::time::{AsMillis, SessionTime, millis};
 
-/// Even the latest contact is a few pings old, so sessions below ZooKeeper's default minimum get
-/// this lease too.
+/// The shortest lease. Even the latest contact is a few pings old, so a session whose timeout is
+/// below ZooKeeper's default minimum gets this lease too.
 const LEASE_MIN: Duration = Duration::from_secs(1);
 
-/// For how long after its last contact with the quorum a member may send to a session. A third
-/// would be safe, and the difference leaves time for the response to arrive.
+/// Returns for how long after the last contact with the quorum a member may send to a session: a
+/// quarter of the session's timeout, and at least one second. A third would be safe, and the
+/// difference leaves time for the response to arrive.
 #[inline]
 pub fn lease(timeout: Duration) -> Duration {
     millis(timeout.millis_i64() / 4).max(LEASE_MIN)
 }
 
-/// The shortest timeout whose lease has no gaps, at a member whose contact is this old when it is
-/// renewed.
+/// Returns the shortest session timeout whose lease is renewed before running out. `contact_age` is
+/// how old the member's contact is at a renewal. Returns zero if the shortest lease suffices.
 pub fn timeout_min(contact_age: Duration) -> Duration {
     let lease = millis(contact_age.millis_i64() * 3 / 2);
     if lease > LEASE_MIN {
@@ -30,19 +31,27 @@ pub fn timeout_min(contact_age: Duration) -> Duration {
     }
 }
 
-/// A client that was heard at `heard_at`, and is still connected, is heard again by this time.
+/// Returns the time by which a client that was heard at `heard_at` is heard again, if that client
+/// is still connected.
 pub(crate) fn due_at(heard_at: SessionTime, timeout: Duration) -> SessionTime {
     heard_at + timeout / 2
 }
 
-/// When the client has given up, wherever it is. A lease that began after `due_at` would have
-/// brought another touch.
+/// Returns the time by which a silent client has given up its locks, whichever member has the
+/// connection: one and a half timeouts after `heard_at`. A lease that began after `due_at` would
+/// have brought another touch.
 pub fn latest_expiry(heard_at: SessionTime, timeout: Duration) -> SessionTime {
     due_at(heard_at, timeout) + timeout
 }
 
-/// When a leader may expire a session: after its timeout, unless the client may be at a member
-/// that has not reported.
+/// Returns when a leader may expire a session. That is one timeout after `heard_at`, unless the
+/// client may be connected to a member whose reports are missing. Such a member may still hold a
+/// lease, so the timeout then counts from the arrival of that member's last report.
+///
+/// For example, a session with a timeout of 6 s was heard at 0 s, so the next touch is due by 3 s.
+/// If all members have answered a ping that was sent after 3 s, the session expires at 6 s. If the
+/// last report of server 2 arrived at 2 s, the session expires at 8 s. The result is never later
+/// than [`latest_expiry`], here 9 s.
 pub(crate) fn expiry(
     heard_at: SessionTime,
     timeout: Duration,

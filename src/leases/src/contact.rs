@@ -74,6 +74,12 @@ impl Leases {
         }
     }
 
+    /// Advances a leader's contact to the latest time for which a quorum has answered pings that
+    /// were sent then or later. Also recomputes `is_leased` and `is_mixed`.
+    ///
+    /// For example, server 1 leads five voters. The last pings that servers 2, 3 and 4 have
+    /// answered were sent at 900, 800 and 300 ms. The contact is 800 ms, which servers 1, 2 and 3
+    /// confirm.
     pub(crate) fn update_leaders_contact(&mut self, ctx: &Context<'_>) {
         let followers = || {
             self.learners
@@ -103,6 +109,8 @@ impl Leases {
         };
     }
 
+    /// Handles a LEASE on a learner: advances the contact to the time at which this member sent the
+    /// last response that the lease covers. Also records whether the ensemble is mixed.
     pub(crate) fn accept_lease(&mut self, lease: Lease, now: SessionTime) {
         let LeaseRole::Learning { responses, .. } = &mut self.role else {
             return;
@@ -124,7 +132,9 @@ impl Grant {
         self.pending.push_back(now);
     }
 
-    /// Returns when the ping was sent.
+    /// Records the learner's response to the oldest unanswered ping, and returns when that ping was
+    /// sent. `is_waiting` says that the learner wants a lease before the next heartbeat, and
+    /// `is_leased` that the learner takes leases at all.
     pub(crate) fn record_response(
         &mut self,
         is_waiting: bool,
@@ -147,8 +157,9 @@ impl Grant {
         self.waits_since.is_some_and(|at| at < contact)
     }
 
-    /// Returns how many responses arrived before the contact. Their touches went out with the ping
-    /// or the report that earned the contact.
+    /// Marks the responses that arrived before `contact` as covered by a lease, and returns the
+    /// total of covered responses on this link. Their touches went out with the ping or the report
+    /// that earned the contact.
     fn cover(&mut self, contact: SessionTime) -> i64 {
         let count = self.uncovered.partition_point(|at| *at < contact);
         self.uncovered.drain(..count);
@@ -163,8 +174,8 @@ impl Responses {
         self.uncovered.push_back(now);
     }
 
-    /// Returns when the last of so many responses was sent. `None` if that response is unknown, or
-    /// was covered before.
+    /// Marks the first `responses` responses on this link as covered by a lease, and returns when
+    /// the last of them was sent. `None` if that response is unknown, or was covered before.
     fn cover(&mut self, responses: i64) -> Option<SessionTime> {
         let index = usize::try_from(responses.checked_sub(self.covered + 1)?).ok()?;
         let sent_at = *self.uncovered.get(index)?;

@@ -12,10 +12,11 @@ use crate::contact::{Grant, Recipients, Responses};
 use crate::reports::repeat_touches;
 use crate::{Context, Learner, LearnerGreeting, LeaseRole, Leases, Output, Terms};
 
-/// Whether the times at which sessions were last heard are of use to another member.
+/// Says whether this member's table has the ensemble's knowledge of when each client was last
+/// heard. Only complete knowledge is of use to another member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) enum Knowledge {
-    /// As after a start, and under a Java leader.
+    /// The table may lack touches, as after a start, and under a Java leader.
     #[default]
     Incomplete,
     /// A new leader has the times of these members, and was without service for `outage`.
@@ -23,10 +24,14 @@ pub(crate) enum Knowledge {
         from: BTreeSet<ServerId>,
         outage: Duration,
     },
+    /// A leader has merged the times of a quorum, or a follower has adopted the leader's times.
     Complete,
 }
 
 impl Leases {
+    /// Starts the role of the leader. Repeats the touches that the last leader may have missed.
+    /// With leases, also begins to collect the silences of a quorum, starting with this member's
+    /// own. A silence says how long ago a session's client was last heard.
     pub(crate) fn lead(&mut self, ctx: &mut Context<'_>) {
         let confirmed_at = self.confirmed_at(ctx);
         hear_own_touches(ctx);
@@ -47,6 +52,9 @@ impl Leases {
         }
     }
 
+    /// Starts the role of a learner on the link `upstream`. Repeats the touches that the last
+    /// leader may have missed. A follower that takes leases also sends its silences to the new
+    /// leader.
     pub(crate) fn learn(&mut self, upstream: LinkId, terms: Terms, ctx: &mut Context<'_>) {
         repeat_touches(self.confirmed_at(ctx), ctx);
         if terms.is_follower && terms.is_leased {
@@ -62,8 +70,9 @@ impl Leases {
         self.is_mixed = !terms.is_leased;
     }
 
-    /// The last leader got the touches before this time. A Java leader confirms nothing, so there
-    /// the time is a guess.
+    /// Returns the time before which all of this member's touches have reached the last leader. A
+    /// Java leader confirms nothing, so there the time is a guess: one tick before the last ping
+    /// response.
     fn confirmed_at(&self, ctx: &Context<'_>) -> SessionTime {
         if self.is_leased {
             self.contact
@@ -81,6 +90,9 @@ impl Leases {
         self.reports.clear();
     }
 
+    /// Registers a learner that was sent UPTODATE. A learner without leases makes the ensemble
+    /// mixed, which a leader tells the other learners at once, in new leases. A follower that takes
+    /// leases gets the leader's silences.
     pub(crate) fn on_joined(
         &mut self,
         link: LinkId,
@@ -106,8 +118,14 @@ impl Leases {
         }
     }
 
-    /// A new leader takes the latest time that any member of a quorum knows. The outage counts
-    /// against no session.
+    /// Merges the silences of `server`, or the part of them for `ids`, into a new leader's table.
+    /// For each session the leader takes the latest time that any member knows. Once a quorum has
+    /// sent complete lists, the leader adds the length of the outage, which counts against no
+    /// session, and sends the result to the followers. Later lists are ignored.
+    ///
+    /// For example, server 1 of three had its last contact at 10 s, and leads from 12 s. Server 1
+    /// heard a client at 7 s, and server 2 heard that client at 9 s. The client then counts as
+    /// heard at 11 s.
     pub(crate) fn collect_silences(
         &mut self,
         server: ServerId,
@@ -138,6 +156,8 @@ impl Leases {
         self.spread_silences(ctx);
     }
 
+    /// Overwrites a follower's times for the sessions in `ids` with the leader's. The last part of
+    /// the list completes the follower's knowledge.
     pub(crate) fn adopt_silences(
         &mut self,
         silences: &[Silence],
@@ -162,7 +182,8 @@ impl Leases {
         }
     }
 
-    /// The ranges of the parts cover all ids. An empty list has one part.
+    /// Splits this member's silences into updates that each fit into one packet. The id ranges of
+    /// the parts cover all ids, without gaps. An empty list has one part.
     fn silences_in_parts(&self, ctx: &Context<'_>) -> Vec<SessionUpdate> {
         let entries_max = ctx.settings.entries_max;
         let part = |silences: &[Silence], ids: IdRange| {
@@ -190,8 +211,12 @@ impl Leases {
         parts
     }
 
-    /// Leaving a session out is always safe. A leader could measure a renegotiated session by the
-    /// wrong timeout.
+    /// Lists how long ago each session's client was last heard, in the order of the session ids.
+    /// The list is empty unless this member's knowledge is complete and the ensemble is not mixed.
+    ///
+    /// Leaving a session out is always safe, because the receiver counts that session as just
+    /// heard. Renegotiated sessions are left out, because a leader could measure them by the wrong
+    /// timeout.
     fn silences(&self, ctx: &Context<'_>) -> Vec<Silence> {
         // A Java member repeats no touches, so any client may have been heard there until now.
         if self.is_mixed || self.knowledge != Knowledge::Complete {
@@ -210,8 +235,9 @@ impl Leases {
     }
 }
 
-/// The last leader's silences may have replaced a touch that this member had yet to report, and a
-/// leader sends no report to itself.
+/// Raises each session's `heard_at` to the last touch that this member has queued. A new leader
+/// needs this, because the last leader's silences may have replaced a touch that this member had
+/// yet to report, and a leader sends no report to itself.
 fn hear_own_touches(ctx: &mut Context<'_>) {
     let sessions = ctx.sessions.all();
     ctx.sessions.set_heard(&|id, heard_at| {
@@ -220,7 +246,8 @@ fn hear_own_touches(ctx: &mut Context<'_>) {
     });
 }
 
-/// `combine` gets this member's time and the other member's. A missing session counts as just
+/// Sets each session's `heard_at` to the result of `combine`, which gets this member's time and the
+/// time from another member's `silences`. A session that is missing from the list counts as just
 /// heard. Outside `ids`, both times are this member's.
 fn merge_silences(
     silences: &[Silence],

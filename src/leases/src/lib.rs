@@ -48,19 +48,20 @@ pub use table::{SessionTable, SessionTimes};
 #[cfg(any(test, feature = "testing"))]
 pub use testing::PlainTable;
 
-/// One member's part in the rules.
+/// One member's state machine for leases and session expiry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Leases {
     role: LeaseRole,
-    /// The start is a valid contact: a member serves only after a quorum has named its leader since
-    /// then.
+    /// The last contact with the quorum. The start of the process is a valid first value: a member
+    /// serves only after a quorum has named its leader since then.
     contact: SessionTime,
     /// Whether the contact was kept up to date in the role in which this member served last.
     is_leased: bool,
     /// When this member last answered a leader that grants no leases.
     answered_at: SessionTime,
     learners: BTreeMap<LinkId, Learner>,
-    /// Of the processes that have taken leases in this role, directly or through a follower.
+    /// The last report of each process that has taken leases in this role, directly or through a
+    /// follower.
     reports: BTreeMap<Lessee, LastReport>,
     /// What learners have reported since the last ping. On a follower only the sessions that its
     /// table lacks.
@@ -87,11 +88,13 @@ enum LeaseRole {
     },
 }
 
+/// What a leader or an observer master knows about one of its learners.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Learner {
     greeting: LearnerGreeting,
     grant: Grant,
-    /// Applies once the next ping response arrives, which has the observers' touches.
+    /// The ages of the last reports of this follower's observers. They apply once the next ping
+    /// response arrives, which has the observers' touches.
     observers: Vec<ReportAge>,
     /// The ages of the touches in the next ping response, as in [`SessionUpdate`].
     ages_ms: Option<Vec<i32>>,
@@ -120,6 +123,7 @@ pub struct Terms {
     pub is_leased: bool,
 }
 
+/// The settings of the state machine.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
     pub id: ServerId,
@@ -166,8 +170,8 @@ pub enum Input {
     Ping(LinkId),
     /// The data of a learner's PING.
     Touches(LinkId, Vec<Touch>),
-    /// That PING was the response to the oldest ping. If the learner `is_waiting`, its lease
-    /// precedes the next heartbeat.
+    /// The learner's last PING was the response to the oldest unanswered ping. If the learner
+    /// `is_waiting`, the lease is sent as soon as possible, and not only with the next heartbeat.
     Responded {
         link: LinkId,
         is_waiting: bool,
@@ -180,7 +184,7 @@ pub enum Input {
     },
     /// Learner: LEASE.
     Lease(Lease),
-    /// About once a second. Frees memory.
+    /// Periodic work, about once a second: drops old reports, and lets a leader spread touches.
     Sweep,
 }
 
@@ -209,6 +213,7 @@ pub enum Output {
 }
 
 impl Leases {
+    /// Handles one input, and appends the resulting outputs to `ctx.out`.
     pub fn step(&mut self, input: Input, ctx: &mut Context<'_>) {
         match input {
             Input::Lead => self.lead(ctx),
@@ -257,8 +262,10 @@ impl Leases {
         self.is_mixed
     }
 
-    /// When this member may expire a global session, unless a later input says otherwise. `None` if
-    /// only an input can allow that. The times must not be from before the last step.
+    /// Returns when this member may expire a global session, unless a later input says otherwise.
+    /// `None` if only an input can allow that: on a member that is neither standalone nor the
+    /// leader, and on a leader with leases whose contact is from before the client's next touch was
+    /// due. The times in `session` must not be from before the last step.
     pub fn expiry(&self, session: &SessionTimes) -> Option<SessionTime> {
         let since = match self.role {
             LeaseRole::Standalone => SessionTime::MIN,
@@ -301,6 +308,8 @@ impl Leases {
         learner.is_some_and(|learner| learner.greeting.is_leased())
     }
 
+    /// Handles a SESSIONS packet. From a learner, the packet has ages that belong to the next PING,
+    /// or silences for a new leader. From the leader, the packet has touches or silences to adopt.
     fn read_update(&mut self, link: LinkId, update: SessionUpdate, ctx: &mut Context<'_>) {
         let ids = update.part.0.unwrap_or_default();
         if let Some(learner) = self.learners.get_mut(&link) {
@@ -325,6 +334,7 @@ impl Leases {
         matches!(self.role, LeaseRole::Leading { .. })
     }
 
+    /// Sends `update` to each follower that takes leases.
     fn send_to_followers(&self, update: &SessionUpdate, ctx: &mut Context<'_>) {
         for (link, learner) in &self.learners {
             if learner.greeting.is_follower && learner.greeting.is_leased() {

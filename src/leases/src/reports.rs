@@ -15,14 +15,19 @@ use proto::quorum::Touch;
 use crate::bounds::LastReport;
 use crate::{Context, LeaseRole, Leases, Output};
 
-/// Younger touches count as new, so that no ages are sent while the pings are on time.
+/// The age below which a touch counts as new, so that no ages are sent while the pings are on time.
 const AGE_MIN: Duration = Duration::from_millis(250);
 
 /// A touch, and its age.
 pub(crate) type AgedTouch = (Touch, Duration);
 
 impl Leases {
-    /// Reports the touches since the last report. Their ages and the observers' reports go first.
+    /// Reports the touches since the last report, in an [`Output::Report`] that becomes the data of
+    /// a PING. `is_response` says that this PING answers a ping, so that a lease can cover the
+    /// report.
+    ///
+    /// On a link with leases, a SESSIONS packet goes first if there are ages to send: those of the
+    /// touches and, before a response, those of the observers' last reports.
     pub(crate) fn report(&mut self, is_response: bool, ctx: &mut Context<'_>) {
         let touches = self.take_touches(ctx);
         let (touches, ages_ms) = split_ages(self.send_earlier_parts(&touches, ctx));
@@ -57,7 +62,8 @@ impl Leases {
         ctx.out.push(Output::Report(touches));
     }
 
-    /// Returns the last part, which fits into one packet.
+    /// Splits a learner's report into parts that fit into one packet, sends all but the last part,
+    /// and returns the last part.
     fn send_earlier_parts<'a>(
         &self,
         touches: &'a [AgedTouch],
@@ -83,6 +89,9 @@ impl Leases {
         last
     }
 
+    /// Records the touches in a learner's PING, with the ages that a SESSIONS packet has announced
+    /// before. Also queues the touches to be passed on: by a leader to the followers, and by an
+    /// observer master to the leader.
     pub(crate) fn read_touches(
         &mut self,
         link: LinkId,
@@ -105,6 +114,9 @@ impl Leases {
         }
     }
 
+    /// Records that the learner on `link` has answered a ping. For a learner that takes leases,
+    /// also advances the last reports of that learner and of its observers, which
+    /// [`Leases::expiry`] reads.
     pub(crate) fn record_report(&mut self, link: LinkId, is_waiting: bool, now: SessionTime) {
         let Some(learner) = self.learners.get_mut(&link) else {
             return;
@@ -134,7 +146,7 @@ impl Leases {
         }
     }
 
-    /// A leader passes all touches on to its followers.
+    /// Sends all pending touches to the followers, if this member leads.
     pub(crate) fn spread_touches(&mut self, ctx: &mut Context<'_>) {
         if !self.leads() {
             return;
@@ -151,6 +163,8 @@ impl Leases {
         }
     }
 
+    /// Removes and returns the pending touches: those relayed for learners, and those queued in the
+    /// session table.
     fn take_touches(&mut self, ctx: &mut Context<'_>) -> Vec<AgedTouch> {
         let mut touches = std::mem::take(&mut self.relayed);
         touches.extend(ctx.sessions.take_queued().iter().map(|session| {
@@ -167,7 +181,7 @@ impl Leases {
     }
 }
 
-/// Queues the touches since that time again, because they may have been lost with a link or a
+/// Queues the touches from `since` on again, because they may have been lost with a link or a
 /// leader. Also queues the connected sessions whose timeout the leader may not know.
 pub(crate) fn repeat_touches(since: SessionTime, ctx: &mut Context<'_>) {
     for session in ctx.sessions.all() {
@@ -178,6 +192,7 @@ pub(crate) fn repeat_touches(since: SessionTime, ctx: &mut Context<'_>) {
     }
 }
 
+/// Separates the touches from their ages, for the wire. The ages are omitted if all are zero.
 fn split_ages(touches: &[AgedTouch]) -> (Vec<Touch>, Trailing<Vec<i32>>) {
     let encoded = touches
         .iter()
@@ -187,6 +202,7 @@ fn split_ages(touches: &[AgedTouch]) -> (Vec<Touch>, Trailing<Vec<i32>>) {
     (touches, Trailing(is_any_late.then_some(ages_ms)))
 }
 
+/// Pairs each touch with its age from the wire. A missing age is zero.
 pub(crate) fn with_ages(
     touches: Vec<Touch>,
     ages_ms: Option<Vec<i32>>,

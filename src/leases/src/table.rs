@@ -26,14 +26,16 @@ pub struct SessionTimes {
 /// both times and queues the session, and applying the session's creation or fence counts as
 /// hearing the client.
 pub trait SessionTable {
-    /// In the order of their ids.
+    /// Returns all sessions, in the order of their ids.
     fn all(&self) -> Vec<SessionTimes>;
-    /// The member on `link` knows that the client was heard `age` ago. Ignores an unknown session.
+    /// Records that the client was heard `age` ago, according to the member on `link`. Ignores an
+    /// unknown session.
     fn hear(&mut self, link: LinkId, touch: Touch, age: Duration, now: SessionTime);
     /// Changes when each client was heard, in either direction.
     fn set_heard(&mut self, change: &dyn Fn(SessionId, SessionTime) -> SessionTime);
     /// Queues a touch for the other members. Returns false if the session is unknown.
     fn queue(&mut self, id: SessionId, at: SessionTime) -> bool;
-    /// The cost must not depend on the sessions that are not queued.
+    /// Empties the queue of touches, and returns the sessions that were queued. The cost must not
+    /// depend on the sessions that are not queued.
     fn take_queued(&mut self) -> Vec<SessionTimes>;
 }
