@@ -10,7 +10,7 @@ use storage::{Headroom, LogHandle};
 
 /// Maximum age of a free-space reading, since other processes write to the disk too.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Poll again after 1/`POLL_PART` of the remaining space has been written.
+/// The disk is polled again after 1/`POLL_PART` of the remaining space has been written.
 const POLL_PART: i64 = 16;
 /// An early warning begins below this multiple of the reserve, and ends at twice as much.
 const SCARCE_TIMES: i64 = 8;
@@ -24,6 +24,7 @@ pub struct DiskSpace {
     left: AtomicI64,
     /// The part of `left` that is reserved for requests that free space.
     reserved: AtomicI64,
+    /// The next poll is due when `left` falls below this value, or at `poll_at`.
     poll_below: AtomicI64,
     poll_at: AtomicTime<SessionClock>,
     /// The size of the tree at the last poll, and when the checkpoint thread last reserved space
@@ -38,7 +39,9 @@ pub struct DiskSpace {
 /// The low-space state of one disk.
 #[derive(Default)]
 struct Shortage {
+    /// Whether the free space is below the reserve, or has not yet recovered. See [`RECOVERY`].
     is_low: AtomicBool,
+    /// Whether the early warning applies. See [`SCARCE_TIMES`].
     is_scarce: AtomicBool,
     /// When free space was last seen below the reserve.
     refused_at: AtomicTime<SessionClock>,
@@ -99,6 +102,7 @@ impl DiskSpace {
         ))
     }
 
+    /// Returns the name of the setting for the first disk on which the condition `holds`.
     fn directory_where(&self, holds: fn(&Shortage) -> bool) -> Option<&'static str> {
         let of_log = holds(&self.on_log_disk).then_some("dataLogDir");
         of_log.or(holds(&self.on_state_disk).then_some("dataDir"))
@@ -130,9 +134,9 @@ impl DiskSpace {
         }
     }
 
-    /// Whether a session must not resume here, because its fence does not fit. Fences leave the end
-    /// of the reserve alone, so that clients which reconnect in a loop cannot keep a new session
-    /// from deleting.
+    /// Whether a session must not resume here, because there is no space for the fence, the
+    /// transaction that a resumed session logs. Fences leave the end of the reserve alone, so that
+    /// clients which reconnect in a loop cannot keep a new session from deleting.
     pub fn refuses_fence(&self, waiting: usize) -> bool {
         const KEPT_BYTES_MAX: i64 = 1 << 20;
         let kept = KEPT_BYTES_MAX.min(self.reserved.load(Ordering::Relaxed) / 4);
@@ -150,8 +154,12 @@ impl DiskSpace {
         self.tree_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Reads the free space. The checkpoint thread may be busy for seconds, and the tree must not
-    /// outgrow the space for its snapshot meanwhile. `tree_bytes` is `None` if the tree is locked.
+    /// Reads and records the free space, less the `backlog_bytes` that the log has yet to write.
+    ///
+    /// Also sets space aside for what the tree has grown since [`DiskSpace::set_reserved_tree`].
+    /// The checkpoint thread may be busy for seconds, and the tree must not outgrow the space for
+    /// its snapshot meanwhile. `tree_bytes` is `None` if the tree is locked, and then the size at
+    /// the last poll is used.
     pub fn poll(
         &self,
         now: SessionTime,
@@ -195,7 +203,7 @@ impl DiskSpace {
         }
     }
 
-    /// Returns a message to log if a disk has recovered.
+    /// Updates the low-space state of both disks. Returns a message to log if a disk has recovered.
     fn note_shortages(
         &self,
         now: SessionTime,
@@ -234,8 +242,9 @@ impl Shortage {
         self.is_low.load(Ordering::Relaxed)
     }
 
-    /// `dir` is the setting that names a directory on this disk. Returns whether a shortage has
-    /// just ended.
+    /// Updates this disk's state from a free-space reading, and logs the start of a shortage. `dir`
+    /// is the setting that names a directory on this disk. Returns whether a shortage has just
+    /// ended.
     fn note(&self, now: SessionTime, left: Headroom, dir: &str) -> bool {
         let (bytes, reserved) = without_snapshot(left);
         self.note_scarcity(bytes, reserved);
@@ -261,6 +270,8 @@ impl Shortage {
         was_low
     }
 
+    /// Starts or ends the early warning. The threshold doubles while the warning lasts, so that the
+    /// warning does not flap.
     fn note_scarcity(&self, bytes: i64, reserved: i64) {
         let was_scarce = self.is_scarce.load(Ordering::Relaxed);
         let times = if was_scarce { 2 } else { 1 } * SCARCE_TIMES;

@@ -61,7 +61,8 @@ pub struct Context {
 }
 
 impl Context {
-    /// Starts in the standalone role, and gives each session of `tree` its whole timeout.
+    /// Creates the context in the standalone role, and gives each session of `tree` its whole
+    /// timeout.
     pub fn new(tree: Tree, mut rules: Rules, settings: Settings) -> Context {
         tree.charge_to(&settings.memory.tree);
         let stats = Box::<Stats>::default();

@@ -5,6 +5,7 @@
 
 use base::atomics::{AtomicU8, Ordering};
 
+/// The role in which the request pipeline works.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PipelineRole {
     /// No ensemble: a transaction is committed once it is durable.

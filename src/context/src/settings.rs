@@ -78,7 +78,8 @@ impl LiveSettings {
         live
     }
 
-    /// Takes a lock, so this is for new connections and for commands, and not for requests.
+    /// Returns the settings in force. Takes a lock, so this is for new connections and for
+    /// commands, and not for requests.
     pub fn get(&self) -> Arc<Reloadable> {
         self.all.lock().clone()
     }
@@ -144,8 +145,8 @@ pub(crate) fn super_users(settings: &Reloadable) -> SuperUsers {
     }
 }
 
-/// The settings that need no further file. A server replaces `session_keys` with those of its key
-/// files.
+/// Derives the settings from the configuration, without reading any further file. A server replaces
+/// `session_keys` with those of its key files.
 pub fn settings(config: &Config) -> Settings {
     Settings {
         session_id_byte: session_id_byte(config.member_id()),
@@ -173,6 +174,8 @@ pub fn settings(config: &Config) -> Settings {
     }
 }
 
+/// Creates the memory budget from the configured limit, or else from the available memory. The
+/// budget is unlimited if neither is known.
 fn memory_budget(config: &Config) -> MemoryBudget {
     let total = config
         .memory_limit_bytes
