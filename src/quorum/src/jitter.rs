@@ -7,6 +7,7 @@ use std::time::Duration;
 use base::time::AsMillis;
 use proto::additions::identity::EnsembleId;
 
+/// Returns a random number below `bound`, or zero if `bound` is zero.
 pub(crate) fn random_below(bound: u64) -> u64 {
     // Each `RandomState` has different keys.
     let drawn = RandomState::new().hash_one(());

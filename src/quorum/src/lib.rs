@@ -80,6 +80,7 @@ use sync::Synchroniser;
 pub use zab::DataDirHealth;
 use zab::Peer;
 
+/// A member of an ensemble: the ZAB state machine, and the parts that execute its outputs.
 pub struct QuorumPeer {
     settings: Arc<Settings>,
     context: Arc<Context>,
@@ -98,6 +99,7 @@ pub struct QuorumPeer {
     hand_overs: HandOvers,
     /// The client ports. Set by [`QuorumPeer::begin`].
     listeners: OnceLock<Box<dyn Listeners>>,
+    /// The handle through which tasks and jobs pass inputs to this member.
     feed: DriverHandle,
     clock: Clock<time::PeerClock>,
     /// Runs deferred work outside the core lock.

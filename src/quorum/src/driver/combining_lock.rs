@@ -25,8 +25,12 @@ impl<T> Default for CombiningLock<T> {
 
 impl<T> CombiningLock<T> {
     /// Runs the queued work, unless another thread is already doing so. `swap` exchanges an empty
-    /// queue for the queue of new work. Returns true if the time limit was reached. Work may then
-    /// remain, and another thread must continue.
+    /// queue for the queue of new work, `is_more_left` tells whether new work is queued, and
+    /// `do_one` runs one item.
+    ///
+    /// Returns true if the time limit was reached. Work may then remain, and another thread must
+    /// continue. The first batch counts as the caller's own work, so the time limit starts with the
+    /// second batch.
     pub(crate) fn run(
         &self,
         swap: impl Fn(&mut VecDeque<T>),

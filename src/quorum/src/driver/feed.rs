@@ -10,6 +10,7 @@ use zab::Input;
 
 use crate::QuorumPeer;
 
+/// A weak reference to the member, and the runtime on which the member's tasks run.
 #[derive(Clone)]
 pub(crate) struct DriverHandle(Weak<QuorumPeer>, Handle);
 

@@ -28,6 +28,10 @@ use crate::{QuorumPeer, recovery};
 pub(crate) const JOINING_BYTES_MAX: usize = 16 << 20;
 
 impl QuorumPeer {
+    /// Feeds the election port's notifications to the state machine, forever. Each notification is
+    /// also checked for a recovered member to which an unused ensemble must yield, for a duplicate
+    /// server id, and for the sender's client addresses. Afterwards the alarms about lost and
+    /// foreign data are updated.
     pub(super) async fn read_notifications(self: Arc<Self>, mut inbox: ElectionInbox) {
         let mut duplicates = Duplicates::new(self.settings.sync_limit);
         let alarms = &self.context.alarms;
@@ -59,8 +63,9 @@ impl QuorumPeer {
         self.feed.input_later(Input::HandOver { to, ticket });
     }
 
-    /// Asked before the log is purged. Returns false if a member still needs that part, unless disk
-    /// space is short.
+    /// Decides whether the log may be purged up to `purge.up_to`, and if so, tells the state
+    /// machine that this part is gone. Call before the purge. Returns false if a member still needs
+    /// that part, unless disk space is short.
     pub fn may_purge(&self, purge: Purge) -> bool {
         let mut core = self.core.lock();
         let is_needed = core.peer.needs_log() || self.links.need_log_up_to(purge.up_to);
@@ -100,6 +105,9 @@ impl QuorumPeer {
 
 /// The member's interface to the pipeline.
 impl Quorum for QuorumPeer {
+    /// Takes the pipeline's next group of transactions, if there is one, and has the state machine
+    /// propose that group. The leader's own append bypasses the outbox: the proposal goes back to
+    /// the pipeline, which logs the group.
     fn propose(&self) {
         let mut core = self.core.lock();
         let replica = &self.replica;
@@ -146,6 +154,8 @@ impl Events for FromLearner {
         self.0.on_up(link, Input::Accepted(link.id));
     }
 
+    /// Feeds a learner's packets to the state machine, with consecutive ACKs coalesced. Before an
+    /// ACKEPOCH, reports whether the learner is too far behind for a DIFF.
     fn on_packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> io::Result<()> {
         // A learner waits for the response to ACKEPOCH, so that packet is always the last.
         if let Some(last) = packets.last()
@@ -204,6 +214,10 @@ impl Events for FromLeader {
             .on_up(link, Input::Connected(self.leader, link.id));
     }
 
+    /// Feeds the leader's packets to the state machine. Before that, validates their transactions,
+    /// records their latency, and reads what the leader has added to them: the ensemble's features
+    /// in UPTODATE and PING, and the leader's history in SNAP. An invalid transaction closes the
+    /// link.
     fn on_packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> io::Result<()> {
         for packet in &*packets {
             validate_txn(packet).map_err(|wrong| {
@@ -248,6 +262,8 @@ impl Events for FromLeader {
         self.member.sync.push(link.id, bytes)
     }
 
+    /// Whether the link may be read. Reading pauses while too many proposals wait for the disk, and
+    /// while the old tree is being freed for a snapshot.
     fn has_space(&self) -> bool {
         let backlog = self.member.replica.backlog();
         // Pings arrive behind the proposals in the socket, so a serving learner reads as far as its

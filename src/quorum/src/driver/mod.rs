@@ -89,11 +89,14 @@ impl Core {
         }
     }
 
+    /// Steps the lease machine at the time of the current step. Returns the touches of a report.
     pub(crate) fn step_leases(&mut self, input: leases::Input) -> Vec<Touch> {
         self.sessions
             .step(self.now, input, &self.peer, &mut self.outbox)
     }
 
+    /// Sends a PING with the touched sessions on `link`. `zxid` is that of the ping which is
+    /// answered, or [`Zxid::NONE`] for an unsolicited report.
     fn answer_ping(&mut self, link: LinkId, zxid: Zxid) {
         let is_response = zxid != Zxid::NONE;
         let touches = Touch::encode_all(&self.step_leases(leases::Input::Report { is_response }));
@@ -111,6 +114,8 @@ impl QuorumPeer {
     }
 
     /// Feeds inputs that arrived together, under one hold of the core lock.
+    ///
+    /// A member that is shutting down drops all inputs except ACKs and completed writes.
     pub(crate) fn inputs(&self, inputs: impl IntoIterator<Item = Input>) {
         let leaving = self.leaving.load(Ordering::Relaxed);
         let counts = |input: &Input| !leaving || shutdown::still_counts(input);
@@ -166,8 +171,9 @@ impl QuorumPeer {
         core.outputs = outputs;
     }
 
-    /// Shows an input to the parts before the state machine gets it. Returns the link of a
-    /// learner's greeting.
+    /// Lets the metrics, the events, the extensions and the links take note of an input, before the
+    /// state machine consumes that input. Returns the link if the input is a learner's greeting
+    /// (FOLLOWERINFO or OBSERVERINFO).
     fn observe(&self, core: &mut Core, input: &Input) -> Option<LinkId> {
         let peer = &core.peer;
         let outbox = &mut core.outbox;
@@ -207,8 +213,8 @@ impl QuorumPeer {
         None
     }
 
-    /// On a follower that serves observers: the metric for the processing time of this leader
-    /// packet, and the start time.
+    /// Starts timing a PROPOSAL or COMMIT on a follower that serves observers. Returns the metric
+    /// for the processing time, and the start time. `None` for any other input or role.
     fn passed_on(&self, core: &Core, input: &Input) -> Option<(&DetailedSummary, Instant)> {
         self.settings.observer_master_port?;
 
@@ -227,6 +233,8 @@ impl QuorumPeer {
         follows.then(|| (metric, Instant::now()))
     }
 
+    /// Executes one output of the state machine, under the core lock. Packets and writes are only
+    /// queued here, and slow work is deferred.
     pub(crate) fn execute(&self, core: &mut Core, output: Output) {
         let peer = &core.peer;
         let outbox = &mut core.outbox;
@@ -292,7 +300,9 @@ impl QuorumPeer {
         }
     }
 
-    /// Sends a packet of the handshake or a heartbeat, which the parts add to or take note of.
+    /// Sends a packet that is not part of the broadcast, such as a packet of the handshake or a
+    /// ping. Adds the announcement of features, counts a DIFF or TRUNC, and records at UPTODATE
+    /// that the learner has joined.
     fn send_control(&self, core: &mut Core, link: LinkId, mut packet: QuorumPacket) {
         core.extensions.announce(link, &mut packet);
 
@@ -314,6 +324,8 @@ impl QuorumPeer {
         core.sessions.send(&mut core.outbox, link, &packet);
     }
 
+    /// Passes a learner's PING, or a SESSIONS packet, to the lease machine. Closes the link if the
+    /// packet is malformed.
     fn read_sessions(&self, core: &mut Core, link: LinkId, packet: &QuorumPacket) {
         if let Some(input) = leases::Input::from_packet(link, packet) {
             core.step_leases(input);
@@ -325,6 +337,9 @@ impl QuorumPeer {
     }
 
     /// Has the log writer execute any write other than an append.
+    ///
+    /// A truncation or a snapshot is announced to the pipeline at once. The job itself runs after
+    /// all earlier appends, and then reports the completed write to the state machine.
     fn persist(&self, core: &mut Core, write: Write) {
         match write {
             Write::Record(_) => self.records.report_lost_data(&core.peer),
@@ -356,6 +371,9 @@ impl QuorumPeer {
         self.finish_with(core, QuorumPeer::run_deferred);
     }
 
+    /// Ends a hold of the core lock. Under the lock, publishes the lease and submits the appends.
+    /// After the unlock, flushes the links, wakes the timer thread if the state machine's deadline
+    /// is now sooner, and calls `run_deferred` if deferred work is queued.
     fn finish_with(&self, mut core: MutexGuard<'_, Core>, run_deferred: fn(&Self)) {
         core.sessions.update_gate();
         core.outbox.submit_appends();
@@ -384,6 +402,8 @@ impl QuorumPeer {
         }
     }
 
+    /// Runs the deferred actions in order, unless another thread is doing so. After the time limit,
+    /// a new task continues.
     pub(crate) fn run_deferred(&self) {
         let swap = |doing: &mut _| std::mem::swap(&mut self.core.lock().outbox.deferred, doing);
         let is_more_left = || !self.core.lock().outbox.deferred.is_empty();
@@ -398,6 +418,7 @@ impl QuorumPeer {
         self.feed.spawn(async move { member.run_deferred() });
     }
 
+    /// Runs one deferred action. The caller does not hold the core lock.
     fn run_action(&self, action: Deferred) {
         match action {
             Deferred::Deliver(zxid) => {

@@ -16,6 +16,8 @@ use zab::{Status, Txn};
 use crate::links::Links;
 use crate::role::Served;
 
+/// The packets, appends and deferred actions that steps have produced, and that are not yet passed
+/// on.
 pub(crate) struct Outbox {
     replica: Arc<dyn Replica>,
     links: Arc<Links>,
@@ -109,6 +111,7 @@ impl Outbox {
         self.deferred.push_back(action);
     }
 
+    /// Defers applying the transactions up to `zxid`. Consecutive deliveries are merged.
     pub(crate) fn deliver(&mut self, zxid: Zxid) {
         match self.deferred.back_mut() {
             Some(Deferred::Deliver(last)) => *last = zxid,
@@ -116,6 +119,7 @@ impl Outbox {
         }
     }
 
+    /// Defers the handling of a forwarded packet. Consecutive packets of one link form one batch.
     pub(crate) fn push_forwarded(&mut self, link: LinkId, packet: QuorumPacket) {
         match self.deferred.back_mut() {
             Some(Deferred::Forwarded(of, packets)) if *of == link => packets.push(packet),
@@ -123,6 +127,7 @@ impl Outbox {
         }
     }
 
+    /// Defers draining a link's backlog, unless a queued action will drain that backlog anyway.
     pub(crate) fn poll_backlog(&mut self, link: LinkId) {
         let polls = |action: &Deferred| matches!(action, Deferred::Forwarded(of, _) if *of == link);
         if !self.deferred.iter().any(polls) {

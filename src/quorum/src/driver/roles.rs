@@ -59,6 +59,9 @@ impl QuorumPeer {
         self.inputs(committed.map(Input::WasCommitted));
     }
 
+    /// Ends the previous role and begins the role `status`: records the change, replaces the role's
+    /// state and tasks, and defers the stop of the pipeline. A leader or a learner begins to serve
+    /// later, in [`QuorumPeer::serve`].
     pub(super) fn on_role_change(&self, core: &mut Core, status: Status) {
         core.monitor.on_role_change(&core.peer, status);
         let end = core.peer.take_role_end();
@@ -87,6 +90,8 @@ impl QuorumPeer {
         }
     }
 
+    /// Logs the new role, stops forwarding requests, and holds or closes the clients' connections.
+    /// This is the deferred half of a role change.
     pub(super) fn stop_serving(&self, status: Status) {
         match status {
             Status::Looking => tracing::info!("LOOKING"),
@@ -100,8 +105,12 @@ impl QuorumPeer {
         self.context.rules.tree_limit.set_lowest_of_voters(None);
     }
 
-    /// Holds the connections, unless the ensemble is mixed, or this member is not going to serve
-    /// them from its current tree.
+    /// Stops serving requests, and decides whether the clients' connections stay open during the
+    /// election.
+    ///
+    /// The connections are closed if the ensemble is mixed (some member takes no leases, as Java),
+    /// or if this member is not going to serve them from its current tree: the configuration does
+    /// not list the member, the data is foreign, the tree is wrong, or the disk is stalled.
     fn hold_clients(&self) {
         let core = self.core.lock();
         let peer = &core.peer;
@@ -121,8 +130,9 @@ impl QuorumPeer {
         self.replica.set_role(NewRole::Looking(clients));
     }
 
-    /// Sets whether appends wait for the disk, from the next append on. Earlier appends are durable
-    /// after [`QuorumPeer::await_durable_log`].
+    /// Sets whether appends wait for the disk, from the next append on. Does nothing unless
+    /// `syncEnabled=false`. After a switch to [`AppendMode::Fsync`], earlier appends are durable
+    /// once [`QuorumPeer::await_durable_log`] returns.
     pub(crate) fn set_append_mode(&self, core: &mut Core, mode: AppendMode) {
         if self.settings.observes_lazily {
             core.outbox.log_job(JobLength::Short, move |log| {
@@ -159,6 +169,9 @@ impl QuorumPeer {
         }
     }
 
+    /// Starts a task that connects to `leader`, or to a follower that serves observers, and cancels
+    /// any earlier attempt. The task first waits until the previous role's deferred work is done
+    /// and the log is durable. A failure is reported to the state machine.
     pub(super) fn dial(&self, core: &mut Core, leader: ServerId) {
         let (DriverRole::Following { dialing, .. } | DriverRole::Observing { dialing }) =
             &mut core.role
@@ -229,6 +242,12 @@ impl QuorumPeer {
         }
     }
 
+    /// Begins to serve in `epoch`, and defers the change of the pipeline's role. `upstream` is a
+    /// learner's link, and `None` on the leader.
+    ///
+    /// Two kinds of learner serve no clients. An observer that has connected to the leader only
+    /// because no follower accepted the connection closes the link, and tries the followers again.
+    /// A learner whose tree differs from that of most members keeps the link.
     pub(super) fn serve(&self, core: &mut Core, epoch: Epoch, upstream: Option<LinkId>) {
         core.left_at = None;
 
@@ -268,6 +287,8 @@ impl QuorumPeer {
         });
     }
 
+    /// Switches the pipeline to the role of the leader, and closes the sessions that were restored
+    /// from a backup. This is the deferred half of [`QuorumPeer::serve`] on a leader.
     pub(super) fn lead(&self, epoch: Epoch) {
         self.records.mark_tree_exact();
         self.overwrite_config_znode();
@@ -285,6 +306,8 @@ impl QuorumPeer {
         self.log_serving("the leader");
     }
 
+    /// Switches the pipeline to the role of a learner, whose requests go to the link `upstream`.
+    /// This is the deferred half of [`QuorumPeer::serve`] on a follower or an observer.
     pub(super) fn learn(&self, epoch: Epoch, status: Status, upstream: LinkId) {
         self.records.mark_tree_exact();
         self.forwarding.start(status, upstream);
@@ -329,6 +352,9 @@ impl QuorumPeer {
         }
     }
 
+    /// Passes a changed configuration on to the election port, the prep stage, the port for
+    /// learners and the client ports. `new` is the committed configuration, and `seen` the last
+    /// proposed one.
     pub(super) fn configure(&self, core: &mut Core, new: &Membership, seen: Option<&Membership>) {
         self.election.net.reconfigure(new, seen);
         core.monitor.recorder.on_configured(new);
@@ -346,9 +372,12 @@ impl QuorumPeer {
         }
     }
 
-    /// Read-only mode begins after a period without a leader. Corresponds to the part of Java's
-    /// `QuorumPeer.run` that starts a `ReadOnlyZooKeeperServer`. After a silence, Java would have
-    /// begun that period `syncLimit` later.
+    /// Restarts the timer after which a looking member begins read-only mode, if that mode is
+    /// enabled. Corresponds to the part of Java's `QuorumPeer.run` that starts a
+    /// `ReadOnlyZooKeeperServer`.
+    ///
+    /// If the last role has ended because other members fell silent, the grace period begins only
+    /// `syncLimit` after that end, because Java would have noticed the silence that much later.
     fn restart_read_only_timer(&self, core: &mut Core) {
         if let DriverRole::Looking { read_only_timer } = &mut core.role
             && let Some(grace) = self.settings.read_only_after
@@ -397,6 +426,8 @@ impl QuorumPeer {
         self.finish(core);
     }
 
+    /// Switches the pipeline to read-only mode, unless this member has lost its data or has only a
+    /// fuzzy snapshot. This is the deferred half of [`QuorumPeer::begin_read_only`].
     pub(crate) fn serve_read_only(&self) {
         if self.core.lock().peer.record().standing.is_lost() {
             tracing::warn!("not serving read-only: this member has lost its data");
@@ -433,7 +464,9 @@ impl QuorumPeer {
     }
 }
 
-/// For how long the clients had been waiting for a silent leader or quorum when the role ended.
+/// Returns for how long the clients had been waiting for a silent leader or quorum when the role
+/// ended, without the time that already counts as an outage. `None` if this member was not serving,
+/// or if no silence came before the end.
 fn silence_before(end: &RoleEnd, core: &mut Core) -> Option<Duration> {
     let of_leader = core.peer.take_leader_silence();
     let recorder = &core.monitor.recorder;

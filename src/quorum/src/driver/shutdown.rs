@@ -80,7 +80,8 @@ impl QuorumPeer {
             .collect()
     }
 
-    /// Tells the planned stop of another member from a crash, in the log and in the events.
+    /// Logs and records, once per link, that the other member has announced a planned stop. An
+    /// operator can then tell that stop from a crash.
     pub(super) fn note_planned_stop(&self, link: LinkId, packet: &QuorumPacket) {
         if HandOverMessage::from_packet(packet) == Some(HandOverMessage::Stopping)
             && let Some(link) = self.links.get(link)
@@ -94,8 +95,9 @@ impl QuorumPeer {
         }
     }
 
-    /// Call at shutdown, while clients are still served. On a leader, blocks until the hand-over
-    /// has ended.
+    /// Tells the state machine that this member is about to stop, so that a leader hands over to a
+    /// follower. Call at shutdown, while clients are still served. On a leader, blocks until the
+    /// hand-over has ended, or for two seconds. Does nothing with `election.seamless=false`.
     pub fn hand_over_before_stop(&self) {
         if !self.context.settings.seamless_elections {
             return;

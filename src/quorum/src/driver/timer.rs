@@ -48,6 +48,8 @@ impl QuorumPeer {
         false
     }
 
+    /// Feeds a tick to the state machine. If a heartbeat is late, first reports the links with
+    /// unread bytes: the other end of such a link is not silent, and must not be timed out.
     fn tick(&self) {
         let mut core = self.core.lock();
         if self.leaving.load(Ordering::Relaxed) {
@@ -89,10 +91,11 @@ impl QuorumPeer {
         self.finish_with(core, QuorumPeer::run_deferred_later);
     }
 
-    /// Called periodically. Prunes old reports, and spreads touches.
+    /// Sends an unsolicited ping response if this learner has answered no ping for a tick, to keep
+    /// this server and its sessions alive. A Java leader's pings may be stuck behind other traffic.
     ///
-    /// If no ping has arrived for a tick, sends an unsolicited ping response to keep this server
-    /// and its sessions alive. A Java leader's pings may be stuck behind other traffic.
+    /// Called periodically. In every role, also lets the lease machine prune old reports and spread
+    /// touches.
     pub fn send_heartbeat_if_due(&self) {
         let tick = self.context.settings.tick;
         let upstream = self.forwarding.upstream_id();
@@ -131,6 +134,8 @@ impl QuorumPeer {
         self.context.alarms.set(AlarmKind::TreesDiffer, text);
     }
 
+    /// Passes the tree's digest to the state machine. Runs as deferred work, when the tree is at
+    /// `zxid`.
     pub(crate) fn measure_tree(&self, zxid: Zxid) {
         let digest = {
             let tree = self.context.tree.read();
@@ -142,8 +147,9 @@ impl QuorumPeer {
         }
     }
 
-    /// Called periodically. Persists the zxid up to which the log is known to be committed, and the
-    /// end of a restore.
+    /// Persists the zxid up to which the log is known to be committed. On a leader with restored
+    /// data, also clears the restore flag once all restored sessions are closed. Called
+    /// periodically.
     pub fn store_progress(&self) {
         self.records.note_committed();
 
@@ -159,8 +165,8 @@ impl QuorumPeer {
         }
     }
 
-    /// Called periodically, so that the log does not wait for these writes. Stores how far each
-    /// voter is known to be.
+    /// Stores how far each voter is known to be. Called periodically, so that the log does not wait
+    /// for these writes.
     pub fn store_positions(&self) {
         let known = self.core.lock().peer.record().clone();
         // An outdated copy must not erase the position that marks a recovered history as sent.

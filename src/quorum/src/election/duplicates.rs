@@ -30,6 +30,7 @@ pub(crate) struct Duplicates {
     suspects: BTreeMap<ServerId, Suspect>,
 }
 
+/// The LOOKING notifications that have arrived under one server id, during one unbroken connection.
 struct Suspect {
     bond: Bond,
     first: Instant,
@@ -67,6 +68,9 @@ impl Duplicates {
         }
     }
 
+    /// Counts a LOOKING notification from server `id`, and returns whether a duplicate is now
+    /// proven: enough notifications have arrived, over at least `link_limit`, while the same
+    /// connection lasted. The count starts again with a new connection, or after [`QUIET`].
     fn count_notification(&mut self, id: ServerId, bond: Bond, now: Instant) -> bool {
         self.suspects.retain(|other, known| {
             now - known.last < QUIET && (*other != id || known.bond == bond)
@@ -85,6 +89,8 @@ impl Duplicates {
     }
 }
 
+/// Identifies the current connection to `other`, if this member serves, and `other` is the leader
+/// that this member follows or a synchronised learner of this member.
 fn bond_with(peer: &Peer, other: ServerId) -> Option<Bond> {
     let epoch = peer.serving()?;
     match peer.status() {

@@ -25,6 +25,7 @@ use crate::settings::{Settings, election_config};
 /// notifications too, under any id.
 const SERVERS_MAX: usize = 256;
 
+/// The election port, and what the members tell each other there about their client ports.
 pub(crate) struct ElectionPort {
     pub net: ElectionNet,
     own: ClientAddresses,
@@ -56,6 +57,8 @@ impl ElectionPort {
         Ok((ElectionPort { net, own, others }, inbox))
     }
 
+    /// Sends a notification. Adds this member's client addresses to the trailer, and whether this
+    /// member accepts probes.
     pub(crate) fn send(&self, to: ServerId, mut notification: Notification) {
         if let Some(trailer) = &mut notification.trailer {
             trailer.clients = self.own.clone();
@@ -64,6 +67,8 @@ impl ElectionPort {
         self.net.send(to, &notification);
     }
 
+    /// Remembers the sender's client addresses, and whether the sender accepts probes. After a
+    /// notification without a trailer, the known addresses stay, and the sender accepts no probes.
     pub(crate) fn learn_addresses(&self, from: ServerId, notification: &Notification) {
         let mut others = self.others.lock();
         let has_space = others.len() < SERVERS_MAX || others.contains_key(&from);

@@ -32,6 +32,9 @@ const SLICE_BYTES: usize = 4 << 20;
 /// Backlogs are polled at this interval, so freeing budget needs no wakeup.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
+/// One learner's queued requests, and the count of that learner's bytes in flight. A request is in
+/// flight from being dequeued until a leader has applied the transaction, or until a follower has
+/// taken the request from the send queue to the leader.
 pub(crate) struct Backlog {
     waiting: VecDeque<QuorumPacket>,
     waiting_bytes: usize,
@@ -61,7 +64,9 @@ impl Backlog {
             .is_some_and(|at| at.elapsed() < POLL_INTERVAL)
     }
 
-    /// Dequeues the oldest requests, as far as the budget `share` allows.
+    /// Dequeues the oldest requests, until `share` bytes are in flight or [`SLICE_BYTES`] are
+    /// dequeued. First frees the budget of the batches that are complete at the position `done`.
+    /// Dequeues nothing while the backlog is paused.
     fn take(&mut self, done: i64, share: usize) -> Vec<QuorumPacket> {
         while let Some(&(position, bytes)) = self.in_flight.front()
             && position <= done
@@ -93,7 +98,8 @@ impl Backlog {
         self.charge.resize(self.waiting_bytes);
     }
 
-    /// Requeues requests that were dequeued but not handled before the time slice ended.
+    /// Pauses the backlog for one poll interval, because the learner has used up a time slice.
+    /// Requeues the requests in `left`, which were dequeued but not handled.
     pub(crate) fn pause(&mut self, left: Vec<QuorumPacket>) {
         self.paused_at = Some(Instant::now());
         for packet in left.into_iter().rev() {
@@ -105,6 +111,7 @@ impl Backlog {
     }
 }
 
+/// Estimates the memory that a queued packet occupies.
 fn bytes_of(packet: &QuorumPacket) -> usize {
     let ids = packet.ids().iter();
     let len = |text: &Text<'_>| text.as_str().map_or(0, str::len);
@@ -142,6 +149,8 @@ pub(crate) fn learner_window(context: &Context, replica: &dyn Replica, learners:
 }
 
 impl Forwarding {
+    /// Creates an empty backlog for a link, with a task that polls the backlog until the backlog is
+    /// dropped.
     pub(super) fn new_backlog(&self, id: LinkId) -> Backlog {
         let feed = self.feed.clone();
         let poller = self.feed.spawn(async move {
@@ -200,9 +209,13 @@ impl Forwarding {
         (applied.0, prepared.0)
     }
 
-    /// Called when a session has moved to this follower, or to its observer `to`. The session's
-    /// writes that are still queued from other observers must not take effect after its newer
-    /// writes. The leader cannot reject them, because they all arrive on the same link.
+    /// Cancels a session's writes in the backlogs of all observers except `to`. Call when the
+    /// session has moved to this follower, or to its observer `to`.
+    ///
+    /// For example, a client sends a `setData` to observer 4, and the request waits in a backlog
+    /// here. The client then reconnects to observer 5, and sends a newer `setData`. The older write
+    /// must not take effect after the newer one. The leader cannot reject the older write, because
+    /// both arrive on this follower's link.
     pub(super) fn cancel_writes_left_behind(&self, session: SessionId, to: Option<LinkId>) {
         let mut backlogs = self.backlogs.lock();
         for (_, backlog) in backlogs.iter_mut().filter(|(id, _)| Some(**id) != to) {

@@ -35,6 +35,7 @@ const TIME_SLICE: Duration = TimeSlice::LONG;
 /// An observer's budget in a follower's send queue to the leader.
 const PASSED_ON_BYTES_MAX: usize = 1 << 20;
 
+/// Sends a learner's requests to the leader, and handles the requests that arrive from learners.
 pub(crate) struct Forwarding {
     context: Arc<Context>,
     replica: Arc<dyn Replica>,
@@ -146,7 +147,12 @@ impl Forwarding {
         matches!(*self.route.read(), Route::Observer(_))
     }
 
-    /// Handles or queues packets that are not part of ZAB.
+    /// Handles or queues the packets from link `id` that are not part of ZAB. With no packets, only
+    /// drains the link's backlog.
+    ///
+    /// Packets from the leader are handled at once. So are a learner's packets, unless the learner
+    /// has a backlog already, this server is overloaded, or prep is paused. Then the packets join
+    /// the backlog, which is drained as far as the learner's budget allows.
     pub(crate) fn receive(&self, id: LinkId, mut packets: Vec<QuorumPacket>) {
         // The backlog is removed first, so that it is dropped if its link is gone.
         let backlog = self.backlogs.lock().remove(&id);
@@ -201,6 +207,8 @@ impl Forwarding {
     /// Processes a link's packets, or relays them to the leader if this follower serves their
     /// sender. Returns the number of packets handled if the learner's writes exhausted their time
     /// slice, or `None` if all were handled.
+    ///
+    /// A packet that cannot be handled closes the link, and the result is `None` then too.
     fn handle(
         &self,
         link: &Link,
@@ -227,6 +235,9 @@ impl Forwarding {
         })
     }
 
+    /// Processes packets in order on this server: writes go to prep, and all others to
+    /// [`Forwarding::process`]. Returns the number of packets handled if the writes have used up
+    /// [`TIME_SLICE`], and otherwise `None`.
     fn process_all(
         &self,
         link: &Link,
@@ -255,6 +266,10 @@ impl Forwarding {
         Ok(None)
     }
 
+    /// Processes one packet that is not a write. A leader answers a REVALIDATE, and passes a sync
+    /// request to the state machine. On a learner (`is_learning`), REVALIDATE and SYNC are the
+    /// leader's responses. A revalidation that an observer has asked for is relayed to that
+    /// observer.
     fn process(
         &self,
         link: &Link,
@@ -302,6 +317,8 @@ impl Forwarding {
         Ok(())
     }
 
+    /// Decides on the leader whether a session may resume at the learner on `link`, and returns the
+    /// response to the REVALIDATE.
     fn revalidation_response(
         &self,
         link: LinkId,
@@ -326,8 +343,9 @@ impl Forwarding {
         ))
     }
 
-    /// The leader responds to syncs in order. If a response belongs to an observer that this
-    /// follower serves, replaces the input with one for that observer.
+    /// Redirects the leader's SYNC response to an observer of this follower, if that observer has
+    /// asked for the sync. Returns any other input unchanged. The leader responds to syncs in
+    /// order, so a response belongs to the oldest pending sync.
     pub(crate) fn addressed(&self, input: Input) -> Input {
         if let Input::Packet(link, packet) = &input
             && packet.kind == PacketKind::SYNC

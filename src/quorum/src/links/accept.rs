@@ -30,7 +30,9 @@ pub(crate) struct LearnerPort {
 }
 
 impl LearnerPort {
-    /// Opens or moves the port, as the committed configuration says.
+    /// Opens or moves the port, as the committed configuration says. A leader listens on its quorum
+    /// port, and a serving follower on `observerMasterPort`, if that is set. Does nothing in any
+    /// other role, or if the addresses are unchanged.
     pub(crate) fn follow(
         &mut self,
         peer: &Peer,
@@ -60,6 +62,7 @@ impl LearnerPort {
 }
 
 impl Links {
+    /// Listens at one address, and runs each accepted connection on a separate task.
     async fn accept(self: Arc<Self>, host: String, port: u16, events: Arc<dyn Events>) {
         let listener = self.bind_with_retry(&host, port).await;
         quorum::accept(listener, &self.inbound, |stream, remote, slot| {
@@ -92,8 +95,9 @@ impl Links {
         unreachable!("the loop retries forever")
     }
 
-    /// Runs a learner's link, once the TLS handshake and authentication are done and the first
-    /// bytes have arrived.
+    /// Runs an accepted connection as a learner's link, until the link closes. The connection holds
+    /// `slot` until the TLS handshake and authentication are done and the first bytes have arrived.
+    /// A connection that closes without sending data is no error.
     async fn serve(
         &self,
         stream: TcpStream,

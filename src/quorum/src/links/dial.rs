@@ -33,6 +33,7 @@ const ROUND_PAUSE: Duration = Duration::from_millis(100);
 /// may be gone.
 const HEAD_START: Duration = Duration::from_millis(200);
 
+/// Where a learner's connection attempt goes.
 pub(crate) enum Destination {
     Leader(Addresses),
     /// The voters that an observer tries, in order.
@@ -42,7 +43,9 @@ pub(crate) enum Destination {
 type Connection = (PeerStream, SocketAddr);
 
 impl Links {
-    /// Where the next attempt goes. `None` if the leader is not in the configuration.
+    /// Chooses where the next attempt goes, and records that choice. An observer tries the voters
+    /// if followers serve observers, unless a visit to the leader is due. Any other learner dials
+    /// the leader. `None` if the leader is not in the configuration.
     pub(crate) fn destination(&self, peer: &Peer, leader: ServerId) -> Option<Destination> {
         let committed = peer.committed_config();
         let leader = committed.servers.get(&leader)?;
@@ -71,6 +74,8 @@ impl Links {
         }
     }
 
+    /// Connects and authenticates, and then runs the link on a new task. Returns without waiting
+    /// for the link to end.
     pub(crate) async fn dial(
         self: Arc<Self>,
         to: Destination,
@@ -95,6 +100,8 @@ impl Links {
     }
 
     /// Tries the voters, until one accepts or the timeout expires.
+    ///
+    /// After a timeout, the observer's next attempt goes to the leader.
     async fn connect_to_one(self: &Arc<Self>, masters: Vec<Addresses>) -> io::Result<Connection> {
         let attempt = |index: usize| {
             let links = self.clone();
@@ -141,7 +148,8 @@ impl Links {
         Ok((stream, remote))
     }
 
-    /// The voter that accepted this observer last.
+    /// The voter that has accepted this observer, or with which the current attempt has begun.
+    /// `None` if this member has never tried the followers.
     pub(crate) fn master(&self) -> Option<ServerId> {
         self.masters.lock().order.first().copied()
     }
@@ -163,8 +171,14 @@ impl Links {
     }
 }
 
-/// Makes attempts to `count` addresses in rounds. An attempt that outlasts its head start goes on
-/// beside the later ones.
+/// Calls `attempt` for the indexes below `count`, in rounds, until an attempt succeeds. Returns
+/// that index and the result, and cancels the other attempts. Never gives up, so the caller sets a
+/// timeout.
+///
+/// An attempt that outlasts [`HEAD_START`] goes on beside the later ones, and is not repeated while
+/// still running. For example, the host of voter 1 is gone, so the attempt hangs. Voter 2 is tried
+/// 200 ms later, and again in each round. The pause between rounds is [`ROUND_PAUSE`] plus a random
+/// delay below `jitter_max`.
 async fn first_to_accept<T, F>(
     count: usize,
     jitter_max: Duration,
@@ -207,6 +221,7 @@ where
     }
 }
 
+/// An observer's state for choosing the member to learn from, which Java calls the learner master.
 #[derive(Debug, Default)]
 pub(crate) struct Masters {
     /// The order of the current attempt.
@@ -220,6 +235,9 @@ pub(crate) struct Masters {
 
 impl Masters {
     /// The order for the next attempt: all voters, beginning after the first one of the last order.
+    ///
+    /// If the voters have changed, they are shuffled instead. `chance(n)` returns a random number
+    /// below `n`.
     fn next(&mut self, voters: &BTreeSet<ServerId>, chance: impl Fn(u64) -> u64) -> &[ServerId] {
         let known: BTreeSet<ServerId> = self.order.iter().copied().collect();
         if known == *voters {

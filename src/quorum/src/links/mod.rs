@@ -19,6 +19,7 @@ use storage::LogHandle;
 use crate::settings::Settings;
 use crate::sync::streams::fill_stubs;
 
+/// The member's open links by id, and what is needed to accept or dial more.
 pub(crate) struct Links {
     settings: Arc<Settings>,
     open: Mutex<BTreeMap<LinkId, Arc<Link>>>,
@@ -77,6 +78,8 @@ impl Links {
         self.open.lock().values().any(has_stub)
     }
 
+    /// Closes the link of the learner with the largest send queue, if the send queues to learners
+    /// exceed the memory budget for links.
     pub(crate) fn enforce_budget(&self) {
         if self.transport.is_over_budget() {
             self.transport.close_largest(self.open.lock().values());

@@ -15,9 +15,12 @@ use storage::StorageError;
 
 use crate::JoinError;
 
+/// Writes proposed and committed configurations to disk.
 pub(super) struct ConfigFiles {
     files: DynamicFiles,
+    /// Whether the configurations are written under dataDir, and not beside zoo.cfg.
     is_in_data_dir: bool,
+    /// The path of zoo.cfg, for messages.
     place: PathBuf,
     /// The active configuration while not yet written to any file, because zoo.cfg cannot be
     /// replaced and no reconfiguration has happened yet. Until then an operator's edits to the
@@ -139,6 +142,9 @@ impl ConfigFiles {
     }
 
     /// Persists a proposed configuration.
+    ///
+    /// If zoo.cfg cannot be replaced, the initial configuration is not written. The first real
+    /// reconfiguration then writes the configuration in force before the proposed one.
     pub(crate) fn see(&mut self, members: &Membership) -> Result<(), StorageError> {
         self.remove_discarded_lists()?;
         self.seen_version = members.version;
@@ -166,6 +172,8 @@ impl ConfigFiles {
         written.map_err(|error| self.failed("writing the new configuration", &error))
     }
 
+    /// Writes `members` as the committed configuration. If `members` does not list this server,
+    /// first saves this server's last `server.N` line, so that the next start knows the addresses.
     fn write_committed(&mut self, members: &Membership) -> io::Result<()> {
         let earlier = self.own.clone();
         match (members.servers.get(&self.id), &self.own) {

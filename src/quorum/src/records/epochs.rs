@@ -4,6 +4,7 @@
 use base::locks::{Mutex, Rank};
 use storage::Epochs;
 
+/// Two copies of [`Epochs`]: one for the writer, and one for readers.
 pub(crate) struct SharedEpochs {
     /// The copy that writes the files. Locked during file I/O.
     writer: Mutex<Epochs>,

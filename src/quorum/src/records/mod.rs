@@ -38,6 +38,7 @@ pub struct Stores {
     pub ran_out_of_space: bool,
 }
 
+/// The stores and the small files of a running member.
 pub(crate) struct Records {
     /// The end of the log at startup, if the files had no commit mark, as after Java has run or
     /// after a restore.
@@ -103,8 +104,8 @@ impl Records {
         }
     }
 
-    /// Stores how far each voter is known to be. The rest of `known` must wait for its turn among
-    /// the writes.
+    /// Stores how far each voter is known to be, which is the field `reached` of `known`. The other
+    /// fields are not stored here, because they must stay in order with the state machine's writes.
     pub(crate) fn store_positions(&self, known: MemberRecord) {
         self.epochs.write(|epochs| {
             let record = MemberRecord {
@@ -120,9 +121,11 @@ impl Records {
         });
     }
 
-    /// The first leader after a restore closes all restored sessions, because their clients cannot
-    /// know what happened to their ephemeral znodes. Returns the sessions if this member is the
-    /// restored one.
+    /// Closes the sessions that come from a backup, because their clients cannot know what happened
+    /// to their ephemeral znodes. Call on a new leader.
+    ///
+    /// If this member is the restored one, closes all sessions, and returns their ids. Any other
+    /// member closes only the sessions whose timeout marks them as restored, and returns `None`.
     pub(crate) fn end_restored_sessions(&self) -> Option<Vec<SessionId>> {
         let is_restored = self.epochs.read(Epochs::is_restored);
         let is_over = |timeout| is_restored || timeout == datatree::session::RESTORED_TIMEOUT;
@@ -130,6 +133,7 @@ impl Records {
         is_restored.then_some(ending)
     }
 
+    /// Clears the durable flag which says that this member's data was restored from a backup.
     pub(crate) fn forget_restore(&self) {
         if self.epochs.read(Epochs::is_restored)
             && let Err(e) = self.epochs.write(|epochs| epochs.set_restored(false))
@@ -138,6 +142,7 @@ impl Records {
         }
     }
 
+    /// Clears the restore flag if none of these sessions is in the tree any more.
     pub(crate) fn forget_restore_once_closed(&self, sessions: &[SessionId]) {
         let tree = self.context.tree.read();
         let is_closed = |id: &SessionId| tree.session_timeout(*id).is_none();

@@ -92,7 +92,9 @@ pub fn join_command(source: Option<&ServerLine>) -> String {
     format!("`ferrokeeper ensemble recover zoo.cfg --join {address}`")
 }
 
-/// The sender's identity, if an unused ensemble has to yield to the sender.
+/// Returns the identity of a notification's sender, if this ensemble has to yield to the sender in
+/// case the ensemble is unused. The sender must be in the configuration. The sender must also have
+/// just been recovered, or have a confirmed identity while [`has_missed_recovery`] holds here.
 pub(crate) fn successor(peer: &Peer, from: ServerId, said: &Notification) -> Option<Identity> {
     let record = &said.trailer.as_ref()?.record;
     let recovered = record.identity?;
@@ -123,6 +125,7 @@ impl Records {
         Some(last)
     }
 
+    /// Returns the tree's applied zxid, if no client has ever changed a znode in the tree.
     fn tree_unused_at(&self) -> Option<Zxid> {
         let tree = self.context.tree.read();
 

@@ -49,8 +49,8 @@ impl Records {
     }
 }
 
-/// The configuration of a member whose `version-2` the operator has deleted, if that differs from
-/// `config`: the list of members has version 0, as after `recover --empty`.
+/// Returns a copy of `config` whose list of members has version 0, as after `recover --empty`, if
+/// the operator has deleted this member's `version-2`. Returns `None` if `config` applies as it is.
 ///
 /// The list belongs to the deleted history. If that was a recovery which has been given up, the
 /// list's version is above that of the intact members, which would adopt the list. Under version 0
@@ -83,9 +83,11 @@ pub(crate) fn without_discarded_version(config: &Config, stores: &Stores) -> Opt
     Some(config)
 }
 
-/// The durable state. A missing epoch file defaults to the epoch of the last transaction. That
-/// epoch can also be higher than the files say, because a standalone server's counter overflows
-/// into the next epoch.
+/// Reads the durable state from which the state machine starts. Also raises the accepted epoch on
+/// disk, if the current epoch, the log or a configuration's version has a higher epoch.
+///
+/// A missing epoch file defaults to the epoch of the last transaction. That epoch can also be
+/// higher than the files say, because a standalone server's counter overflows into the next epoch.
 fn read_durable(
     config: &Config,
     config_files: Option<&ConfigFiles>,
@@ -145,6 +147,9 @@ fn shape(log: &LogHandle) -> Result<LogShape, JoinError> {
 /// This holds until the server has a leader's complete history. The current epoch is written last,
 /// so a server with an accepted epoch but no current epoch may have the leader's snapshot without
 /// the transactions that follow.
+///
+/// This function also writes. A server that is declared new, or was standalone, gets a current
+/// epoch, and the `initialize` file is removed.
 fn starts_lost(
     data_log_dir: &Path,
     autocreate: bool,
@@ -185,8 +190,8 @@ fn starts_lost(
     Ok(is_lost)
 }
 
-/// Removes the marker, which is valid for one start only. Otherwise the server would still vote
-/// after a later data loss.
+/// Removes the file `initialize`, which declares a server new for one start only. Otherwise the
+/// server would still vote after a later data loss.
 pub fn forget_initialize(data_log_dir: &Path) -> Result<(), JoinError> {
     let marker = data_log_dir.join(INITIALIZE);
     atomic_file::remove(&marker)

@@ -26,7 +26,9 @@ type Learner = (ServerId, Support);
 /// What the ensemble supports.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Served {
+    /// Which members support the extensions.
     reach: Reach,
+    /// Whether the other members support TTL znodes, as far as known.
     others_have_ttl: bool,
     /// Whether some member's support is unknown. Only set on a leader.
     has_unknown_members: bool,
@@ -135,6 +137,11 @@ impl Extensions {
 
     /// Recomputes the ensemble's support on the leader. Called when serving starts, and when
     /// members join, leave or change.
+    ///
+    /// The member with the least support decides. A member that has disconnected counts with what
+    /// that member announced last. For example, if server 3 has followed this leader as a Java
+    /// server and is then stopped, the extensions stay unadvertised until server 3 returns as
+    /// Ferrokeeper with extensions, or is removed.
     pub(crate) fn update(&mut self, peer: &Peer, outbox: &mut Outbox) {
         if peer.status() != Status::Leading {
             return;
@@ -174,7 +181,9 @@ impl Extensions {
         self.set_served(outbox, served);
     }
 
-    /// Appends the extension bytes to a packet for another member.
+    /// Appends this member's announcement to an outgoing packet. A learner's greeting gets the
+    /// [`LearnerFeatures`]. An UPTODATE or PING for a Ferrokeeper learner gets the
+    /// [`EnsembleFeatures`], with that learner's window. Other packets stay unchanged.
     pub(crate) fn announce(&self, link: LinkId, packet: &mut QuorumPacket) {
         let rules = &self.context.rules;
         match packet.kind {
@@ -206,7 +215,9 @@ impl Extensions {
         }
     }
 
-    /// Reads the extension bytes in the leader's latest UPTODATE or PING.
+    /// Adopts the [`EnsembleFeatures`] in the leader's latest UPTODATE or PING: what the ensemble
+    /// supports, and this learner's window. A packet without them, as from Java, means no
+    /// extensions and no window.
     pub(crate) fn learn(&mut self, peer: &Peer, outbox: &mut Outbox, packet: &QuorumPacket) {
         let features = EnsembleFeatures::of(packet);
         let served = features.map_or_else(Served::default, |features| Served {
@@ -259,6 +270,7 @@ impl Extensions {
             .filter_map(|learner| Some((learner.server?, self.support(learner.link))))
     }
 
+    /// Stores what the ensemble supports, and has a change published to clients.
     fn set_served(&mut self, outbox: &mut Outbox, served: Served) {
         if std::mem::replace(&mut self.served, served) != served {
             outbox.defer(Deferred::Extensions(served));

@@ -15,6 +15,7 @@ use crate::driver::DriverHandle;
 /// request a hand-over.
 const REFUSALS_MAX: usize = 16;
 
+/// The pipeline's handle for requesting a hand-over, and for polling the result.
 #[derive(Clone)]
 pub(crate) struct HandOvers {
     feed: DriverHandle,

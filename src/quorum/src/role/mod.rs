@@ -82,13 +82,13 @@ impl DriverRole {
         }
     }
 
-    /// A learner serves on this link. Returns the learner's previous link.
+    /// Records that a learner serves on this link. Returns the learner's previous link.
     pub(crate) fn on_joined(&mut self, server: ServerId, link: LinkId) -> Option<LinkId> {
         self.learners()?.last_links.insert(server, link)
     }
 
-    /// A link is down. Returns the learner that served on the link, unless the learner has a newer
-    /// one.
+    /// Handles a link that is down. Returns the learner that served on the link, unless the learner
+    /// has a newer link.
     pub(crate) fn on_left(&mut self, link: LinkId) -> Option<ServerId> {
         if let DriverRole::Leading { acks, .. } = self {
             acks.on_left(link);

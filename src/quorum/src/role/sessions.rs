@@ -27,6 +27,8 @@ const HEADER_BYTES: usize = 64;
 /// The size of the largest entry of such a packet: a touch with its age.
 const ENTRY_BYTES_MAX: usize = 16;
 
+/// Connects the lease machine to the links, the session table and the gate. The gate is the part of
+/// flow control that holds back responses to clients once the lease has ended.
 pub(crate) struct Sessions {
     settings: leases::Settings,
     context: Arc<Context>,

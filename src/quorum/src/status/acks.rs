@@ -17,6 +17,7 @@ use zab::Txn;
 /// Sampled proposals that are retained. A member that lags further behind misses some samples.
 const SAMPLES_MAX: usize = 1024;
 
+/// A leader's sampled proposals, and how far each member has acknowledged them.
 pub(crate) struct Acks {
     /// The sampling interval in zxids. `None`: sampling is off.
     every: Option<i64>,
@@ -46,6 +47,7 @@ impl Acks {
         }
     }
 
+    /// Samples the transactions whose zxid is a multiple of the sampling interval.
     pub(crate) fn on_proposed(&mut self, txns: &[Txn]) {
         let (Some(every), Some(first)) = (self.every, txns.first()) else {
             return;
@@ -72,8 +74,8 @@ impl Acks {
         self.learners.remove(&link);
     }
 
-    /// A learner acknowledged everything up to `zxid`. `now` reads the wall clock, and is called
-    /// only if a sample is recorded.
+    /// Records that a learner has acknowledged everything up to `zxid`. `now` reads the wall clock,
+    /// and is called only if a sample is recorded.
     pub(crate) fn on_ack(&mut self, link: LinkId, zxid: Zxid, now: impl FnOnce() -> WallTime) {
         let Some(learner) = self.learners.get_mut(&link) else {
             return;
@@ -88,7 +90,7 @@ impl Acks {
         }
     }
 
-    /// Everything up to `zxid` is durable on this server.
+    /// Records the leader's own ACK: everything up to `zxid` is durable on this server.
     pub(crate) fn on_durable(&mut self, zxid: Zxid, now: impl FnOnce() -> WallTime) {
         self.own.record_ack(zxid, &self.proposed, now);
     }
@@ -102,6 +104,8 @@ impl Acknowledger {
         }
     }
 
+    /// Records the latency of each sample that this ACK newly covers: those after the member's
+    /// previous ACK, up to `zxid`.
     fn record_ack(
         &mut self,
         zxid: Zxid,

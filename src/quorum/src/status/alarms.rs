@@ -97,6 +97,8 @@ fn parting(fork: Fork) -> String {
     }
 }
 
+/// Returns the text of the alarm `foreign_data`: why this server stays out, and what the operator
+/// can do.
 fn advice(own: EnsembleId, exclusion: &Exclusion, members: &Membership) -> String {
     let join = |id: Option<&ServerId>| join_command(id.and_then(|id| members.servers.get(id)));
     match exclusion {

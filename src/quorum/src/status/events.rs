@@ -17,6 +17,7 @@ use zab::{RoleEnd, Status};
 /// How long a server may take to find out, after a pause, that the others have gone on without it.
 const AFTERMATH: Duration = Duration::from_secs(3);
 
+/// Turns changes of the role, the configuration and the connections into events.
 pub(crate) struct Recorder {
     events: Arc<Events>,
     /// The role in which this server serves.
@@ -74,15 +75,18 @@ impl Recorder {
         self.serving
     }
 
-    /// How much of a silence that ends now is not yet counted as an outage: as a pause, or as the
-    /// previous election.
+    /// Returns the part of a silence, which ends now, that is not yet counted as an outage. The
+    /// time before the current role has counted as the previous election, and a pause of this
+    /// process has counted as a pause.
     pub(crate) fn uncounted_part(&self, silence: Duration) -> Duration {
         let now = Instant::now();
         let in_role = silence.min(now - self.role_changed_at);
         in_role.saturating_sub(self.events.paused_during(now - in_role..now))
     }
 
-    /// Whether the others may have given up on this server, and not the other way round.
+    /// Whether this process was paused since the last role change, and until less than
+    /// [`AFTERMATH`] ago. If so, the others may have given up on this server, and not the other way
+    /// round.
     fn was_just_paused(&self) -> bool {
         let now = Instant::now();
         let pause = self.events.last_pause(now);
@@ -103,6 +107,8 @@ impl Recorder {
         self.events.record(event);
     }
 
+    /// Records a reconfiguration, unless only the version has changed. Forgets the absences of
+    /// servers that are no longer members.
     pub(crate) fn on_configured(&mut self, committed: &Membership) {
         let change = describe(&self.committed, committed);
         // The first leader gives the operator's configuration a version, and changes nothing else.
@@ -141,6 +147,8 @@ impl Recorder {
         }
     }
 
+    /// Compares the members that have an election connection with those at the last poll, and
+    /// records who has connected or disconnected. A serving leader only remembers the new set.
     pub(super) fn update_connections(&mut self, connected: BTreeSet<ServerId>) {
         let before = std::mem::replace(&mut self.connected, connected.clone());
         // A leader knows better from its links: a learner may follow without an election

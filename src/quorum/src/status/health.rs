@@ -65,6 +65,8 @@ impl QuorumPeer {
         Some(NotServing { alarm, text })
     }
 
+    /// Describes the synchronisation that is under way, as words that follow "the server is
+    /// synchronising". `None` if there is none.
     fn sync_progress(&self) -> Option<String> {
         let core = self.core.lock();
         let peer = &core.peer;
@@ -117,6 +119,7 @@ impl QuorumPeer {
         (position.is_reconfig_enabled && !is_listed).then(|| NOT_A_MEMBER.to_owned())
     }
 
+    /// Describes this member's history for `ferrokeeper ensemble recover`.
     pub fn history_report(&self) -> HistoryReport {
         let unused_at = self.records.unused_at();
         let written_at = written_at(&self.records.log, || self.context.tree.read());
@@ -170,7 +173,8 @@ impl QuorumPeer {
     }
 }
 
-/// What a member waits for whose history the ensemble is to continue.
+/// Returns the advice for a recovered member that still waits for the other voters to join. `None`
+/// on any other member.
 fn advice_after_recovery(peer: &Peer) -> Option<String> {
     peer.record().is_recovering.then(|| {
         format!(
@@ -191,8 +195,9 @@ fn advice_for_newcomer(voter: ServerId) -> String {
     )
 }
 
-/// The missing voters, unless the quorum would survive the loss of any one more. A complete
-/// ensemble of one or two voters has no spare voter by design, which is no reason for an alarm.
+/// Returns the missing voters, if the loss of one more present voter could end the quorum. Returns
+/// `None` if no voter is missing: a complete ensemble of one or two voters has no spare voter by
+/// design, which is no reason for an alarm.
 fn missing_without_spare(quorum: &Quorum, present: &[ServerId]) -> Option<Vec<ServerId>> {
     let is_spare = |lost: &ServerId| quorum.met(|id| id != *lost && present.contains(&id));
     let voters = quorum.voters().iter().copied();

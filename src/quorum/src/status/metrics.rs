@@ -111,7 +111,8 @@ impl LeaderPacketMetrics {
         self.skew.take_excessive(now)
     }
 
-    /// The time of the oldest proposal, if this commit covers that proposal.
+    /// Removes the oldest proposal and returns its creation time, if the commit of `zxid` covers
+    /// that proposal.
     fn pop_committed(&mut self, zxid: Zxid) -> Option<WallTime> {
         let &(oldest, made) = self.uncommitted.front()?;
         if oldest > zxid {

@@ -36,6 +36,8 @@ pub struct MemberView {
 }
 
 impl QuorumPeer {
+    /// Returns this member's role, leader, configuration and learners, read under one hold of the
+    /// core lock.
     pub fn position(&self) -> Position {
         let core = self.core.lock();
         let peer = &core.peer;

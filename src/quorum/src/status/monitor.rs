@@ -11,6 +11,7 @@ use zab::{Peer, Status};
 
 use super::events::Recorder;
 
+/// Times elections, synchronisations and outages, and raises the alarms about foreign data.
 pub(crate) struct Monitor {
     pub(super) context: Arc<Context>,
     pub recorder: Recorder,
@@ -25,7 +26,7 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
-    /// A member starts out looking for a leader.
+    /// Creates the monitor of a member that starts out looking for a leader.
     pub(crate) fn new(context: &Arc<Context>, peer: &Peer) -> Monitor {
         context.stats.metrics.looking_count.increment();
         let now = Some(Instant::now());
@@ -54,11 +55,13 @@ impl Monitor {
         metrics.quit_leading_due_to_disloyal_voter.add(newly);
     }
 
-    /// The leader has accepted this server, and the sync starts.
+    /// Starts timing the sync. Call when the leader has accepted this server, with LEADERINFO.
     pub(crate) fn on_registered(&mut self) {
         self.syncing = Some(Instant::now());
     }
 
+    /// Records that this member starts to serve, and how long the outage and a learner's sync have
+    /// taken. Raises an alarm if writes may have been lost.
     pub(crate) fn on_serving(&mut self, peer: &Peer, epoch: Epoch) {
         let status = peer.status();
         let metrics = &self.context.stats.metrics;

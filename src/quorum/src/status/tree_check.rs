@@ -2,8 +2,11 @@
 
 use zab::{Status, TreeVerdict};
 
-/// `has_mismatches`: the latest digest in a transaction was not the tree's. Under a Java leader
-/// there is no other evidence.
+/// Returns the text of the alarm `trees_differ`, or `None` if there is no reason for the alarm.
+///
+/// `may_repair` says that the last repair is at least an hour old. `has_mismatches` says that the
+/// latest digest in a transaction was not the tree's. Under a Java leader there is no other
+/// evidence.
 pub(crate) fn alarm_text(
     verdict: TreeVerdict,
     status: Status,

@@ -39,6 +39,7 @@ use crate::records::Records;
 /// tree.
 pub(crate) const HISTORY_BYTES_MAX: u64 = 64 << 20;
 
+/// Receives a leader's snapshot, and then installs or drops that snapshot.
 pub(crate) struct Synchroniser {
     id: ServerId,
     context: Arc<Context>,
@@ -148,8 +149,9 @@ impl Synchroniser {
         self.reader.lock().take().map(|(_, reader)| reader)
     }
 
-    /// Replaces tree, state and log with a leader's snapshot. `verdict` judges the tree that is
-    /// replaced.
+    /// Replaces tree, state and log with the snapshot that the leader has sent at `zxid`. The old
+    /// files go into the quarantine if they are evidence of a fault, or may have writes that the
+    /// leader lacks. `verdict` tells whether the replaced tree differed from that of most members.
     pub(crate) fn install(
         &self,
         log: &mut Log,

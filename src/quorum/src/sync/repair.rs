@@ -101,8 +101,21 @@ impl Synchroniser {
         })
     }
 
-    /// Decides whether the files that the leader's snapshot replaces go into the quarantine. Their
-    /// log ends at `last`.
+    /// Keeps the files that the leader's snapshot replaces in the quarantine, if they may still be
+    /// needed. Their log ends at `last`, and `diverged` says why their tree was wrong, if so.
+    /// Damaged files are left to [`Install::replace_damaged`]. For intact files, the first case
+    /// that applies decides:
+    ///
+    /// - The leader lacks a transaction that this member has applied, as when this member is at
+    ///   0x500000009 and the leader's epoch 5 ends at 0x500000007. The files are kept as lost
+    ///   writes.
+    /// - The tree was wrong. The files are kept as evidence.
+    /// - The leader may have other transactions under the same zxids. The files are kept.
+    /// - The leader's known history does not reach back far enough to tell, or lacks the end of the
+    ///   log of a member that counts as having lost data. The files are kept, unless the quarantine
+    ///   has replaced files already.
+    ///
+    /// Otherwise the files hold a prefix of the leader's history, and need no quarantine.
     pub(super) fn quarantine_replaced_data(
         &self,
         install: &Install,

@@ -44,6 +44,8 @@ impl History {
 }
 
 impl Chunks for History {
+    /// Appends the next transactions of the range, each as PROPOSAL and COMMIT, or as INFORM. Fails
+    /// if the log has been purged, has a gap, or ends before `up_to`.
     fn next(&mut self, out: &mut BytesMut) -> io::Result<bool> {
         let Some(mut reader) = self.log.read_after(self.after) else {
             return Err(io::Error::other(format!(
@@ -98,6 +100,9 @@ pub(crate) fn fill_stubs(log: LogHandle, encoded: BytesMut) -> FilledStubs {
 }
 
 impl Chunks for FilledStubs {
+    /// Appends the next packets of the batch, and fills each stub (a proposal that was queued
+    /// without its transaction) from the log. Stops at a stub that is not logged yet, which the
+    /// next call tries again.
     fn next(&mut self, out: &mut BytesMut) -> io::Result<bool> {
         // Read before the reader is created, which sees the log as of then.
         let logged = self.log.last_zxid();
@@ -128,6 +133,8 @@ impl Chunks for FilledStubs {
     }
 }
 
+/// Advances `reader` to the stub's transaction, and appends the complete packet to `out`. Fails if
+/// the log no longer has that transaction.
 fn put_filled(
     reader: &mut LogReader<'_>,
     stub: &QuorumPacket,
@@ -211,6 +218,9 @@ impl Snapshot {
 
     /// Replaces `piece` with the next one. Before the first piece, appends the SNAP packet to
     /// `out`.
+    ///
+    /// Returns whether more pieces follow. Fails if the tree has been replaced since the snapshot
+    /// was requested.
     fn fill_piece(&mut self, out: &mut BytesMut) -> io::Result<bool> {
         let tree = self.context.tree.read();
         // A chunk may run long after its link has closed, when this server already learns from
@@ -244,6 +254,7 @@ impl Chunks for Snapshot {
     }
 }
 
+/// Returns the last zxid of each recent epoch in the log, newest first.
 pub(crate) fn epoch_ends(log: &LogShape) -> EpochEnds {
     let previous = |end: &Zxid| log.floor(Zxid::new(end.epoch(), 0).previous());
     let ends = std::iter::successors(Some(log.last()), previous);
