@@ -47,7 +47,7 @@
 //!    [`Replica::deliver`]. Commit passes the group to finalize, even if the member's own fsync has
 //!    not ended yet.
 //! 6. `apply_txn` in `finalize/mod.rs` changes the tree and fires watches. On our follower,
-//!    `Forwarder::delivered` recognises the number and finds the connection.
+//!    `Forwarder::on_delivered` recognises the number and finds the connection.
 //!    `finalize/responses.rs` encodes the response, and executes the reads that were queued behind
 //!    the write. The applying thread then calls `Client::flush`, or leaves that to the I/O threads
 //!    if there are many connections. Output waits if the member's lease has run out

@@ -387,8 +387,8 @@ impl Replica for Stages {
 
     fn revalidated(&self, id: SessionId, validity: Validity) -> Option<LinkId> {
         match validity {
-            Validity::Contested => handshake::contested(self, id),
-            _ => handshake::revalidated(self, id, validity == Validity::Valid),
+            Validity::Contested => handshake::on_contested(self, id),
+            _ => handshake::on_revalidated(self, id, validity == Validity::Valid),
         }
     }
 
@@ -397,7 +397,7 @@ impl Replica for Stages {
     }
 
     fn complete_sync(&self) {
-        match self.forwarder.next_synced() {
+        match self.forwarder.take_synced() {
             Some(Synced::Respond(client)) => self.finalize.complete_sync(&client),
             Some(Synced::Resend) => resend::resend_all(self),
             None => {}

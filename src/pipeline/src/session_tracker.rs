@@ -258,7 +258,7 @@ impl SessionTracker<'_> {
     fn extended_deadline(self, session: &Session, now: SessionTime) -> Option<SessionTime> {
         let conn = session.conn();
         let client = conn.and_then(|conn| self.0.connections.get(conn));
-        let disk_stall = || self.0.sync.keeps_from_clients_for();
+        let disk_stall = || self.0.sync.inline_write_stall();
         let context = &self.0.context;
 
         let is_decided_by_leases = context.role() == PipelineRole::Leading && !session.is_local();

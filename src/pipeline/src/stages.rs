@@ -96,10 +96,10 @@ impl Stages {
 
         let request = WriteRequest::internal(session, op, body);
         prep.submit(&tree, &self.context.rules, WallTime::now(), request);
-        preparing.submitted(1, GroupSource::Many);
+        preparing.finish_batch(1, GroupSource::Many);
 
         drop(tree);
-        self.sync.schedule_flush(Wake::Disk);
+        self.sync.schedule_flush(Wake::SyncThread);
         true
     }
 }

@@ -417,7 +417,7 @@ pub trait Shorthand {
     }
 
     fn revalidated(&self, id: SessionId, is_valid: bool) -> Option<LinkId> {
-        handshake::revalidated(&self.pipeline().stages, id, is_valid)
+        handshake::on_revalidated(&self.pipeline().stages, id, is_valid)
     }
 
     /// Completes the oldest sync of a leader's own client.

@@ -25,7 +25,7 @@ use proto::txn::TxnHeader;
 use telemetry::audit::{AuditRecord, Outcome, process_user, record};
 
 /// Whether this operation is audited.
-fn covers(op: Write) -> bool {
+fn is_audited(op: Write) -> bool {
     match op {
         Write::Create
         | Write::Create2
@@ -108,7 +108,7 @@ impl PendingAudits {
     /// Remembers a write. Call before releasing the tree lock under which the request was
     /// submitted.
     pub(crate) fn add(&self, key: Key, client: &Client, ids: &Arc<[Id]>, op: Write, body: &[u8]) {
-        if covers(op) {
+        if is_audited(op) {
             let request = AuditedRequest {
                 address: client.remote.ip(),
                 ids: ids.clone(),
@@ -155,7 +155,7 @@ fn audit_completed(
 ) {
     let op = request.op;
     let mut body = &*request.body;
-    let common = Common {
+    let common = CommonFields {
         session: session.to_string(),
         users: names_without_hashes(&request.ids),
         is_repeated: Cell::new(false),
@@ -173,9 +173,9 @@ fn audit_completed(
         }
         Applied::Multi(results) if !results.iter().any(has_failed) => {
             if ops::keeper::is_extended(op, body) {
-                extended(&common, op, body, txn, records);
+                audit_extended(&common, op, body, txn, records);
             } else {
-                multi(&common, body, results, records);
+                audit_multi(&common, body, results, records);
             }
         }
         _ if op == OpCode::MULTI || matches!(applied, Applied::Multi(_)) => {
@@ -185,15 +185,16 @@ fn audit_completed(
             records.push(common.record("reconfig", None, None, None, outcome));
         }
         _ => {
-            let asked = Asked::read(op, &mut body);
-            records.extend(asked.map(|asked| asked.record(&common, created(applied), outcome)));
+            let asked = OperationFields::read(op, &mut body);
+            records
+                .extend(asked.map(|asked| asked.record(&common, created_path(applied), outcome)));
         }
     }
 }
 
 /// One record per operation if the multi succeeded, otherwise a single failure record.
-fn multi(
-    common: &Common,
+fn audit_multi(
+    common: &CommonFields,
     mut body: &[u8],
     results: &[(OpCode, Applied<'_>)],
     records: &mut Vec<AuditRecord>,
@@ -206,9 +207,11 @@ fn multi(
             return;
         };
 
-        match Asked::read(op, &mut body) {
-            Some(Asked { operation: "", .. }) => {}
-            Some(asked) => records.push(asked.record(common, created(result), Outcome::Success)),
+        match OperationFields::read(op, &mut body) {
+            Some(OperationFields { operation: "", .. }) => {}
+            Some(asked) => {
+                records.push(asked.record(common, created_path(result), Outcome::Success))
+            }
             None => return,
         }
     }
@@ -216,8 +219,8 @@ fn multi(
 
 /// For a request that uses ClickHouse Keeper's extensions. Only the transaction shows which znodes
 /// changed.
-fn extended(
-    common: &Common,
+fn audit_extended(
+    common: &CommonFields,
     op: OpCode,
     mut body: &[u8],
     txn: &[u8],
@@ -225,7 +228,7 @@ fn extended(
 ) {
     let mut parts = ops::parts(txn);
     let mut add = |op, body: &mut &[u8]| {
-        let asked = Asked::read(op, body)?;
+        let asked = OperationFields::read(op, body)?;
         loop {
             let (done, path) = parts.next()?;
             if done != OpCode::CHECK {
@@ -256,7 +259,7 @@ fn has_failed((_, result): &(OpCode, Applied<'_>)) -> bool {
 }
 
 /// The path of the new znode, which includes a sequence number.
-fn created<'a>(applied: &'a Applied<'_>) -> Option<&'a str> {
+fn created_path<'a>(applied: &'a Applied<'_>) -> Option<&'a str> {
     match applied {
         Applied::Path(path) | Applied::PathStat(path, _) => path.as_str(),
         _ => None,
@@ -264,7 +267,7 @@ fn created<'a>(applied: &'a Applied<'_>) -> Option<&'a str> {
 }
 
 /// The fields of a request that appear in its record.
-struct Asked {
+struct OperationFields {
     /// Empty if the operation is not audited.
     operation: &'static str,
     path: String,
@@ -272,10 +275,10 @@ struct Asked {
     acl: Option<String>,
 }
 
-impl Asked {
+impl OperationFields {
     /// Advances `body` past the request.
-    fn read(op: OpCode, body: &mut &[u8]) -> Option<Asked> {
-        let asked = |operation, path: &Text<'_>| Asked {
+    fn read(op: OpCode, body: &mut &[u8]) -> Option<OperationFields> {
+        let asked = |operation, path: &Text<'_>| OperationFields {
             operation,
             path: path.or_empty().to_owned(),
             kind: None,
@@ -293,7 +296,7 @@ impl Asked {
                     let _ttl: i64 = jute::read(body).ok()?;
                 }
                 let kind = create_mode(request.flags);
-                Asked {
+                OperationFields {
                     kind,
                     ..asked("create", &request.path)
                 }
@@ -313,7 +316,7 @@ impl Asked {
             OpCode::SET_ACL => {
                 let request: SetAclRequest<'_> = jute::read(body).ok()?;
                 let acl = request.acl.as_deref().map(acl_without_hashes);
-                Asked {
+                OperationFields {
                     acl,
                     ..asked("setAcl", &request.path)
                 }
@@ -330,7 +333,7 @@ impl Asked {
         })
     }
 
-    fn record(&self, common: &Common, made: Option<&str>, outcome: Outcome) -> AuditRecord {
+    fn record(&self, common: &CommonFields, made: Option<&str>, outcome: Outcome) -> AuditRecord {
         let path = made.unwrap_or(&self.path);
         let acl = self.acl.as_deref();
         common.record(self.operation, Some(path), self.kind, acl, outcome)
@@ -342,7 +345,7 @@ impl Asked {
 const REPEATED_BYTES_MAX: usize = 512;
 
 /// The fields that all records of one request share.
-struct Common {
+struct CommonFields {
     session: String,
     users: String,
     /// The request's first record has been built.
@@ -350,7 +353,7 @@ struct Common {
     ip: String,
 }
 
-impl Common {
+impl CommonFields {
     fn record(
         &self,
         operation: &str,
@@ -400,12 +403,12 @@ mod tests {
 
     use super::*;
 
-    fn common() -> Common {
+    fn common() -> CommonFields {
         let id = |scheme: &str, id: &str| Id {
             scheme: scheme.into(),
             id: id.into(),
         };
-        Common {
+        CommonFields {
             session: "0x1".to_owned(),
             users: names_without_hashes(&[id("ip", "10.0.0.7"), id("digest", "bob:hash")]),
             is_repeated: Cell::new(false),
@@ -415,13 +418,13 @@ mod tests {
 
     fn text(op: OpCode, request: &impl serde::Serialize, made: Option<&str>) -> String {
         let body = jute::to_vec(request).unwrap();
-        let asked = Asked::read(op, &mut &body[..]).unwrap();
+        let asked = OperationFields::read(op, &mut &body[..]).unwrap();
         asked.record(&common(), made, Outcome::Success).text
     }
 
     #[test]
     fn long_user_list_is_truncated_after_first_record() {
-        let common = Common {
+        let common = CommonFields {
             users: "€".repeat(5000),
             ..common()
         };

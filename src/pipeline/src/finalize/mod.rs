@@ -223,7 +223,7 @@ impl FinalProcessor {
         // Release before responding, so that the client's next request finds the freed capacity.
         completion.release_permits();
         let watchers = &*chunk.dispatcher.watchers;
-        let client = completion.client_or(|| self.forwarder.delivered(&header, watchers));
+        let client = completion.client_or(|| self.forwarder.on_delivered(&header, watchers));
 
         if header.op == OpCode::CLOSE_SESSION {
             // The transaction may list only some of the ephemerals, or none.
@@ -312,7 +312,7 @@ impl FinalProcessor {
 
         // If this member submits no fences, the leader may submit one for a new connection here.
         // That fence must not close the connection.
-        let applies = self.forwarder.fences() || self.context.role() == PipelineRole::Looking;
+        let applies = self.forwarder.uses_fences() || self.context.role() == PipelineRole::Looking;
         if applies
             && let Some(conn) = session.conn()
             && let Some(client) = dispatcher.watchers.clients.get(&conn)

@@ -271,7 +271,7 @@ impl FinalProcessor {
             since,
             estimate,
         } = read;
-        let may_cost = |state: &mut ClientState, work: usize| {
+        let try_charge = |state: &mut ClientState, work: usize| {
             work <= estimate
                 || !state.queue.charge_overrun(work - estimate, since)
                 || self.connections.try_charge_overrun(work - estimate, since)
@@ -286,8 +286,8 @@ impl FinalProcessor {
         let is_charged_afterwards = op != Read::MultiRead && !self.connections.is_overrun();
         if is_charged_afterwards {
             let work = execute(state);
-            may_cost(state, work);
-        } else if may_cost(state, ops::estimate_response_bytes(tree, op, body, ids)) {
+            try_charge(state, work);
+        } else if try_charge(state, ops::estimate_response_bytes(tree, op, body, ids)) {
             execute(state);
         } else {
             tracing::warn!(

@@ -34,7 +34,7 @@ pub(super) struct WatchDispatcher<'a> {
     pub sent_bytes: usize,
     /// Bytes of events and read responses added to output buffers.
     pub output_bytes: usize,
-    readers: Readers<'a>,
+    permissions: ReadPermissions<'a>,
     here: Vec<ConnId>,
     above: Vec<ConnId>,
     children: Vec<ConnId>,
@@ -50,7 +50,7 @@ pub(super) struct WatchDispatcher<'a> {
 }
 
 /// Checks which connections may read a znode, and therefore receive its events.
-struct Readers<'a> {
+struct ReadPermissions<'a> {
     providers: &'a Providers,
     /// Cached lookups for connections with many identities.
     indexed_ids: HashMap<ConnId, IndexedIds<Arc<[Id]>>, RandomState>,
@@ -61,7 +61,7 @@ struct Readers<'a> {
     work: usize,
 }
 
-impl Readers<'_> {
+impl ReadPermissions<'_> {
     /// Whether the ACL lets everybody read. Closing a session may repeat this check on the same
     /// parent for each ephemeral.
     fn all_may_read(&mut self, acl: &AclList) -> bool {
@@ -128,7 +128,7 @@ impl<'a> WatchDispatcher<'a> {
             sent: 0,
             sent_bytes: 0,
             output_bytes: 0,
-            readers: Readers {
+            permissions: ReadPermissions {
                 providers: &rules.providers,
                 indexed_ids: HashMap::default(),
                 long_acls: HashMap::default(),
@@ -150,9 +150,9 @@ impl<'a> WatchDispatcher<'a> {
             return;
         }
 
-        self.readers.work += to.len();
+        self.permissions.work += to.len();
         self.copies += to.len() * (1 + path.len() / COPY_BYTES + acl.len() / COPY_ENTRIES);
-        let is_for_all = self.readers.all_may_read(acl);
+        let is_for_all = self.permissions.all_may_read(acl);
         if self.copies > COPIES_MAX {
             let acl = (!is_for_all).then_some(acl);
             return self.share(to, acl, |out| put_event(out, zxid, kind, path));
@@ -178,7 +178,7 @@ impl<'a> WatchDispatcher<'a> {
             let Some((client, mut state)) = lock_if_open(self.watchers, *conn) else {
                 continue;
             };
-            if self.readers.may_read(*conn, state.ids(), acl) {
+            if self.permissions.may_read(*conn, state.ids(), acl) {
                 output(client, &mut state, self.to_flush)
                     .tail()
                     .extend_from_slice(&self.frames);
@@ -207,9 +207,11 @@ impl<'a> WatchDispatcher<'a> {
                 }
 
                 let clients = &self.watchers.clients;
-                let readers = &mut self.readers;
+                let permissions = &mut self.permissions;
                 let mut may_read = |conn: &ConnId| match (acl, clients.get(conn)) {
-                    (Some(acl), Some(client)) => readers.may_read(*conn, client.state().ids(), acl),
+                    (Some(acl), Some(client)) => {
+                        permissions.may_read(*conn, client.state().ids(), acl)
+                    }
                     (None, Some(_)) => true,
                     (_, None) => false,
                 };
@@ -303,7 +305,7 @@ impl<'a> WatchDispatcher<'a> {
     }
 
     pub(crate) fn took_long(&self) -> bool {
-        self.readers.work > WORK_MAX
+        self.permissions.work > WORK_MAX
     }
 
     /// Records how many watches a change fired, if any.
@@ -453,6 +455,6 @@ mod tests {
         dispatcher.end_txn();
         dispatcher.end();
         assert_eq!(dispatcher.sent, 5000);
-        assert!(dispatcher.readers.work < 500_000);
+        assert!(dispatcher.permissions.work < 500_000);
     }
 }

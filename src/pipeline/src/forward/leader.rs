@@ -37,14 +37,14 @@ pub(crate) struct LearnerRequests<'a> {
 
 /// The result of a session check: the error for any request, and the error for creating an
 /// ephemeral.
-struct Claim {
+struct SessionErrors {
     session_error: Option<ErrorCode>,
     ephemeral_error: Option<ErrorCode>,
 }
 
-impl Claim {
-    fn of_all(error: Option<ErrorCode>) -> Claim {
-        Claim {
+impl SessionErrors {
+    fn for_any_request(error: Option<ErrorCode>) -> SessionErrors {
+        SessionErrors {
             session_error: error,
             ephemeral_error: error,
         }
@@ -137,7 +137,7 @@ impl LearnerRequests<'_> {
         *time_left = time_left.saturating_sub(began.elapsed());
         // A learner always counts as `Many`, because the inline flush is only for a single local
         // connection.
-        let wake = preparing.submitted(submitted, GroupSource::Many);
+        let wake = preparing.finish_batch(submitted, GroupSource::Many);
         (decoded.map(|()| submitted), wake)
     }
 
@@ -164,7 +164,7 @@ impl LearnerRequests<'_> {
             && !has_moved
             && self.prep.refuses(op, &request.record, waiting);
         if lacks_space {
-            claim = Claim::of_all(Some(ErrorCode::SYSTEM_ERROR));
+            claim = SessionErrors::for_any_request(Some(ErrorCode::SYSTEM_ERROR));
         }
 
         let request = WriteRequest {
@@ -181,19 +181,19 @@ impl LearnerRequests<'_> {
         prep.submit(tree, &self.context.rules, time, request);
     }
 
-    /// Checks the session of a forwarded request. Call under the prep lock: see [`Prep::refusal`].
-    fn claim(&self, id: SessionId, origin: Origin, request: &ForwardedRequest) -> Claim {
+    /// Checks the session of a forwarded request. Call under the prep lock: see [`Prep::claim_session`].
+    fn claim(&self, id: SessionId, origin: Origin, request: &ForwardedRequest) -> SessionErrors {
         if request.op == OpCode::CREATE_SESSION {
             let session = self.track_requested(request);
             session.set_creator(Owner::Learner {
                 link: origin.link,
                 server_byte: Some(id.server_byte()),
             });
-            return Claim::of_all(None);
+            return SessionErrors::for_any_request(None);
         }
 
         let Some(session) = self.context.sessions.get(id) else {
-            return Claim {
+            return SessionErrors {
                 session_error: (!self.context.may_be_local_elsewhere(id))
                     .then_some(ErrorCode::SESSION_EXPIRED),
                 ephemeral_error: Some(ErrorCode::SESSION_EXPIRED),
@@ -202,12 +202,14 @@ impl LearnerRequests<'_> {
 
         if request.op == OpCode::CLOSE_SESSION {
             session.begin_closing();
-            return Claim::of_all(None);
+            return SessionErrors::for_any_request(None);
         }
         if session.is_closing() {
-            return Claim::of_all(Some(ErrorCode::SESSION_EXPIRED));
+            return SessionErrors::for_any_request(Some(ErrorCode::SESSION_EXPIRED));
         }
-        Claim::of_all((!session.claim_for(origin)).then_some(ErrorCode::SESSION_MOVED))
+        SessionErrors::for_any_request(
+            (!session.claim_for(origin)).then_some(ErrorCode::SESSION_MOVED),
+        )
     }
 
     /// Tracks the session of a learner's createSession. A follower does this for its observers too:
@@ -254,7 +256,7 @@ impl LearnerRequests<'_> {
         let prepared = self.prep.prepared().unwrap_or_default();
         session.move_to(Owner::Learner { link, server_byte }, prepared);
 
-        if server_byte.is_none() && self.forwarder.fences() {
+        if server_byte.is_none() && self.forwarder.uses_fences() {
             self.sync.schedule_flush(self.submit_fence(link, id));
         }
         true
@@ -280,6 +282,6 @@ impl LearnerRequests<'_> {
             };
             self.prepare_one(origin, &request, &[], &tree, prep, WallTime::now());
         }
-        preparing.submitted(1, GroupSource::Many)
+        preparing.finish_batch(1, GroupSource::Many)
     }
 }

@@ -188,7 +188,7 @@ impl Forwarder {
     }
 
     /// Forgets all that was asked of the leader. Call when the role ends.
-    pub(crate) fn forget(&self) {
+    pub(crate) fn clear_waiters(&self) {
         let mut waiting = self.waiting.lock();
         *waiting = Waiters::default();
         let last = self.numbers.last();
@@ -227,7 +227,11 @@ impl Forwarder {
 
     /// Returns the local connection whose forwarded request has become this transaction, if any.
     /// Finalize asks about each transaction whose completion names no client.
-    pub(crate) fn delivered(&self, header: &TxnHeader, watchers: &Watchers) -> Option<Arc<Client>> {
+    pub(crate) fn on_delivered(
+        &self,
+        header: &TxnHeader,
+        watchers: &Watchers,
+    ) -> Option<Arc<Client>> {
         if !matches!(
             self.context.role(),
             PipelineRole::Learner | PipelineRole::Looking
@@ -294,7 +298,7 @@ impl Forwarder {
 
     pub(crate) fn resume_session(&self, client: &Arc<Client>, handshake: &PendingHandshake) {
         let timeout = handshake.terms.timeout;
-        let server_byte = self.fences().then(|| self.context.sessions.server());
+        let server_byte = self.uses_fences().then(|| self.context.sessions.server());
         let request = Revalidate {
             touch: Touch {
                 session_id: handshake.session,
@@ -362,7 +366,7 @@ impl Forwarder {
     }
 
     /// Takes the oldest pending revalidation for this session.
-    pub(crate) fn revalidated(&self, id: SessionId) -> Option<Revalidation> {
+    pub(crate) fn take_revalidation(&self, id: SessionId) -> Option<Revalidation> {
         let mut waiting = self.waiting.lock();
         let pending = waiting.resuming.get_mut(&id)?;
         let revalidation = pending.pop_front();
@@ -427,7 +431,7 @@ impl Forwarder {
     }
 
     /// Takes the oldest acknowledged sync.
-    pub(crate) fn next_synced(&self) -> Option<Synced> {
+    pub(crate) fn take_synced(&self) -> Option<Synced> {
         self.waiting.lock().synced.pop_front()
     }
 

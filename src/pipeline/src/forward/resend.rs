@@ -49,7 +49,7 @@ pub(super) struct ServingPeriods {
 
 /// When the writes of the previous period may be resent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum When {
+enum ResendTime {
     Now,
     AfterSync,
     Never,
@@ -57,22 +57,22 @@ enum When {
 
 impl ServingPeriods {
     /// Whether a leader of either period, or one in between, has logged no fences.
-    fn has_gap(self) -> bool {
+    fn has_unfenced_leader(self) -> bool {
         let ServingPeriods { previous, current } = self;
         let is_after_gap = |since: Epoch| since > previous.epoch.next();
         previous.fenced_since.is_none() || current.fenced_since.is_none_or(is_after_gap)
     }
 
-    fn when(self) -> When {
+    fn resend_time(self) -> ResendTime {
         let ServingPeriods { previous, current } = self;
         let is_relayed = previous.is_relayed || current.is_relayed;
         if current.epoch > previous.epoch {
-            When::Now
+            ResendTime::Now
         } else if current.epoch == previous.epoch && !is_relayed {
-            When::AfterSync
+            ResendTime::AfterSync
         } else {
             // The follower that relayed the writes may still have them queued.
-            When::Never
+            ResendTime::Never
         }
     }
 }
@@ -90,7 +90,11 @@ impl Forwarder {
     /// Records how far this member is when it joins a leader. Call before the next role begins. A
     /// held connection's fence is among the `applied` transactions.
     pub(crate) fn set_joined_at(&self, applied: Zxid) {
-        let zxid = if self.fences() { applied } else { Zxid::NONE };
+        let zxid = if self.uses_fences() {
+            applied
+        } else {
+            Zxid::NONE
+        };
         self.joined_at.store(zxid, Ordering::Relaxed);
     }
 
@@ -102,7 +106,7 @@ impl Forwarder {
     }
 
     /// Whether each resumed session gets a fence in this period.
-    pub(crate) fn fences(&self) -> bool {
+    pub(crate) fn uses_fences(&self) -> bool {
         self.periods.lock().current.fenced_since.is_some()
     }
 
@@ -119,7 +123,7 @@ impl Forwarder {
     /// Whether the leader may still commit writes that this member forwarded in the previous
     /// period.
     pub(crate) fn needs_sync_before_resend(&self) -> bool {
-        self.periods.lock().when() == When::AfterSync
+        self.periods.lock().resend_time() == ResendTime::AfterSync
     }
 
     /// Sends the sync whose completion starts the resend.
@@ -151,7 +155,7 @@ impl Forwarder {
     ) -> bool {
         let periods = *self.periods.lock();
         // Even a write that waits in the receive buffer may be from before the session moved.
-        if periods.has_gap() {
+        if periods.has_unfenced_leader() {
             return false;
         }
 
@@ -160,7 +164,7 @@ impl Forwarder {
         }
         // Without its own fence, a connection cannot tell whether another fence came earlier or
         // later.
-        if periods.when() == When::Never || super::fence::is_awaited(state) {
+        if periods.resend_time() == ResendTime::Never || super::fence::is_awaited(state) {
             return false;
         }
 

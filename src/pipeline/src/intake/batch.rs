@@ -158,7 +158,7 @@ impl<'a> Batch<'a> {
             forwarder.flush();
         }
         let source = GroupSource::One(client.id);
-        let wake = (self.preparing).map(|preparing| preparing.submitted(self.submitted, source));
+        let wake = (self.preparing).map(|preparing| preparing.finish_batch(self.submitted, source));
         if self.syncs_here {
             commit.request_syncs();
         }

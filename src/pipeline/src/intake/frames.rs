@@ -128,12 +128,12 @@ impl<'b> Frames<'b> {
                 }
 
                 let (header, body) = self.split_request(router, self.beginning())?;
-                oversized::begin(router.context, client, router.state, header, body, length);
+                oversized::reject(router.context, client, router.state, header, body, length);
                 self.rest = &self.rest[HEADER_LEN..];
                 self.skip_oversized(router)
             }
             _ => {
-                let hint = wrong_port(self.rest);
+                let hint = wrong_port_hint(self.rest);
                 tracing::warn!(remote = %client.remote, "closing a connection: {error}{hint}");
                 state.close_in_order();
                 None
@@ -233,7 +233,7 @@ impl<'b> Frames<'b> {
 
 /// Returns a hint for the log if the supposed length prefix looks like another protocol.
 #[cold]
-fn wrong_port(bytes: &[u8]) -> &'static str {
+fn wrong_port_hint(bytes: &[u8]) -> &'static str {
     match bytes.first_chunk() {
         Some(b"GET " | b"HEAD" | b"POST" | b"OPTI") => {
             ". The client sent HTTP, which is for the AdminServer (admin.serverPort)"

@@ -57,7 +57,7 @@ pub(crate) fn connect(
     let id = request.session_id;
     // This is only the connection throttle. `attempt` checks whether this server can serve the
     // client.
-    if !admits(batch.stages, client, id == SessionId::NONE) {
+    if !try_pass_throttle(batch.stages, client, id == SessionId::NONE) {
         state.finish();
         return None;
     }
@@ -181,7 +181,7 @@ fn attempt(
 }
 
 /// Whether the connection throttle lets the handshake pass.
-fn admits(stages: &Stages, client: &Client, is_new: bool) -> bool {
+fn try_pass_throttle(stages: &Stages, client: &Client, is_new: bool) -> bool {
     let context = &stages.context;
     let Some(throttle) = &stages.connections.limits.connection_throttle else {
         return true;
@@ -301,7 +301,7 @@ impl Handshake<'_> {
             tracing::warn!(%remote, "refusing to resume session {id}: the disk of dataLogDir is full");
             self.state.finish();
         } else if context.role() == PipelineRole::Learner && !is_local() {
-            // The handshake continues in `revalidated`.
+            // The handshake continues in `on_revalidated`.
             self.wait_for_quorum();
             batch.forwarded = true;
             let forwarder = &batch.stages.forwarder;
@@ -371,16 +371,20 @@ impl Handshake<'_> {
 /// Handles the leader's response to a session revalidation. Returns the observer's link if an
 /// observer asked. Must not run concurrently with applying transactions, or a closeSession could
 /// miss the session's new connection.
-pub(crate) fn revalidated(stages: &Stages, id: SessionId, is_valid: bool) -> Option<LinkId> {
+pub(crate) fn on_revalidated(stages: &Stages, id: SessionId, is_valid: bool) -> Option<LinkId> {
     let context = &stages.context;
-    let question = stages.forwarder.revalidated(id)?;
-    let is_alive = is_valid && !question.has_ended;
+    let revalidation = stages.forwarder.take_revalidation(id)?;
+    let is_alive = is_valid && !revalidation.has_ended;
 
     // The session's createSession may not be applied here yet.
-    let track = || context.sessions.track(id, question.timeout, context.now());
+    let track = || {
+        context
+            .sessions
+            .track(id, revalidation.timeout, context.now())
+    };
     let session = is_alive.then(track);
     if let Some(session) = &session {
-        if let Requester::Observer(link) = question.requester {
+        if let Requester::Observer(link) = revalidation.requester {
             // Touches from elsewhere, which may have the old timeout, no longer change the timeout.
             let observer = Owner::Learner {
                 link,
@@ -392,7 +396,7 @@ pub(crate) fn revalidated(stages: &Stages, id: SessionId, is_valid: bool) -> Opt
         stages.forwarder.record_touch(session, context.now());
     }
 
-    let client = match question.requester {
+    let client = match revalidation.requester {
         Requester::Client(client) => client,
         Requester::Observer(link) => return Some(link),
     };
@@ -414,8 +418,8 @@ pub(crate) fn revalidated(stages: &Stages, id: SessionId, is_valid: bool) -> Opt
 /// Handles the leader's response that the session may have resumed elsewhere after this handshake
 /// arrived. Asks again unless the client may have given the handshake up. Returns the observer's
 /// link if an observer asked.
-pub(crate) fn contested(stages: &Stages, id: SessionId) -> Option<LinkId> {
-    let client = match stages.forwarder.revalidated(id)?.requester {
+pub(crate) fn on_contested(stages: &Stages, id: SessionId) -> Option<LinkId> {
+    let client = match stages.forwarder.take_revalidation(id)?.requester {
         Requester::Client(client) => client,
         Requester::Observer(link) => return Some(link),
     };
@@ -486,7 +490,7 @@ fn lacks_space_for_fence(batch: &Batch<'_>, id: SessionId) -> bool {
         .context
         .disk_space
         .refuses_fence(prep.waiting_bytes())
-        && batch.stages.forwarder.fences()
+        && batch.stages.forwarder.uses_fences()
         && batch.tree.session_timeout(id).is_some()
 }
 
@@ -499,7 +503,7 @@ fn submit_fence(
     let forwarder = &batch.stages.forwarder;
     forwarder.record_touch(session, session.heard_at());
 
-    let may_have_moved = !session.is_local() && forwarder.fences();
+    let may_have_moved = !session.is_local() && forwarder.uses_fences();
     let applied = batch.tree.last_zxid();
     // A reconnecting client reads to find out whether its last write took effect. So the writes
     // that came through this server are awaited even if moves are not logged.
@@ -519,7 +523,7 @@ fn submit_fence(
     }
 
     let request = WriteRequest {
-        session_error: prep.refusal(session),
+        session_error: prep.claim_session(session),
         completion: Completion::new(client.clone(), None),
         ..WriteRequest::internal(session.id, Write::Multi, &body)
     };

@@ -29,7 +29,7 @@ pub(super) fn limit(context: &Context, client: &Client, beginning: &[u8]) -> usi
 /// Starts discarding a request, or closes its connection. `body` is the part of the request
 /// received so far.
 #[cold]
-pub(super) fn begin(
+pub(super) fn reject(
     context: &Context,
     client: &Client,
     state: &mut ClientState,

@@ -206,7 +206,7 @@ impl Resender<'_, '_> {
     ) -> Option<Zxid> {
         let processor = &self.batch.stages.prep;
         let is_refused = processor.refuses(op, body, self.batch.waiting_bytes());
-        let refusal = self.batch.prep()?.refusal(self.session);
+        let refusal = self.batch.prep()?.claim_session(self.session);
         let session_error = refusal
             .filter(|_| op != Write::CloseSession)
             .or(is_refused.then_some(ErrorCode::SYSTEM_ERROR));

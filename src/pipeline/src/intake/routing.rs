@@ -191,7 +191,7 @@ impl<'a, 'b> Router<'a, 'b> {
     /// Whether the leader is known to be Ferrokeeper, because it has announced one of our
     /// additions. Unlike a greeting, those announcements also reach an observer behind a follower.
     fn has_ferrokeeper_leader(&self) -> bool {
-        self.context.rules.extensions.are_served() || self.batch.stages.forwarder.fences()
+        self.context.rules.extensions.are_served() || self.batch.stages.forwarder.uses_fences()
     }
 
     /// Whether the client has moved to another server.
@@ -376,7 +376,7 @@ impl<'a, 'b> Router<'a, 'b> {
 
         let is_checked = op != Write::CloseSession;
         let session_error = if is_checked {
-            prep.refusal(session)
+            prep.claim_session(session)
         } else {
             None
         };

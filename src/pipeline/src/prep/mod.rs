@@ -50,7 +50,7 @@ pub(crate) enum Wake {
     #[default]
     Nobody,
     /// The sync thread.
-    Disk,
+    SyncThread,
     /// The calling thread, if the disk is fast and idle. On a leader that thread only proposes.
     WriteHere,
 }
@@ -81,7 +81,7 @@ impl PrepProcessor {
         let mut queue = self.queue.lock();
         let members = queue.members.take();
         // The thread that resends the writes of the last role must not wait for the disk.
-        queue.single_writer.note(GroupSource::Many);
+        queue.single_writer.record_group(GroupSource::Many);
         let counter_end = self.context.settings.counter_end;
         queue.prep = Some(Prep::of_epoch(epoch, counter_end, members));
     }
@@ -191,7 +191,7 @@ impl Preparing<'_> {
 
     /// Call after submitting: charges the new transactions to admission. Returns the flush that the
     /// caller must schedule once it has released all locks.
-    pub(crate) fn submitted(mut self, txns: usize, source: GroupSource) -> Wake {
+    pub(crate) fn finish_batch(mut self, txns: usize, source: GroupSource) -> Wake {
         if txns == 0 {
             return Wake::Nobody;
         }
@@ -216,10 +216,10 @@ impl Preparing<'_> {
 
         let waiting_bytes = &processor.waiting_bytes;
         waiting_bytes.store(prep.waiting_bytes(), Ordering::Relaxed);
-        if queue.single_writer.is(prep.group.source) {
+        if queue.single_writer.is_only_writer(prep.group.source) {
             Wake::WriteHere
         } else {
-            Wake::Disk
+            Wake::SyncThread
         }
     }
 }

@@ -104,7 +104,7 @@ impl Queue {
     pub(super) fn take_prepared(&mut self, spare: impl FnOnce() -> Group) -> Option<Group> {
         let prep = self.prep.as_mut().filter(|prep| !prep.group.is_empty())?;
         self.proposed_at = Some(Instant::now());
-        self.single_writer.note(prep.group.source);
+        self.single_writer.record_group(prep.group.source);
         Some(std::mem::replace(&mut prep.group, spare()))
     }
 
@@ -137,7 +137,7 @@ impl Queue {
     /// Returns the epoch's last zxid, once, if a request has found all other zxids used. The leader
     /// must then step down.
     pub(crate) fn take_epoch_end(&mut self) -> Option<Zxid> {
-        self.prep.as_mut().and_then(Prep::take_end)
+        self.prep.as_mut().and_then(Prep::take_epoch_end)
     }
 
     pub(super) fn members(&mut self) -> Option<&mut Members> {
@@ -156,7 +156,7 @@ pub(super) struct SingleWriterDetector {
 }
 
 impl SingleWriterDetector {
-    pub(crate) fn note(&mut self, source: GroupSource) {
+    pub(crate) fn record_group(&mut self, source: GroupSource) {
         let is_single = matches!(source, GroupSource::One(_));
         self.groups = if is_single && self.source == source {
             self.groups.saturating_add(1)
@@ -166,7 +166,7 @@ impl SingleWriterDetector {
         self.source = source;
     }
 
-    pub(crate) fn is(&self, source: GroupSource) -> bool {
+    pub(crate) fn is_only_writer(&self, source: GroupSource) -> bool {
         self.groups >= SINGLE_WRITER_GROUPS_MIN && self.source == source
     }
 }

@@ -36,7 +36,7 @@ pub(crate) struct Prep {
     /// (ZOOKEEPER-1277).
     pub(super) end: Option<Zxid>,
     /// A request arrived after the epoch's zxids ran out.
-    is_used_up: bool,
+    is_epoch_exhausted: bool,
 }
 
 /// A write request to be prepared.
@@ -98,7 +98,7 @@ impl Prep {
     /// The error, if any, with which local requests of a session fail. Must be checked under the
     /// prep lock, because the session may expire or move to another server just before the request
     /// is prepared.
-    pub(crate) fn refusal(&self, session: &Session) -> Option<ErrorCode> {
+    pub(crate) fn claim_session(&self, session: &Session) -> Option<ErrorCode> {
         if session.is_closing() {
             return Some(ErrorCode::SESSION_EXPIRED);
         }
@@ -117,7 +117,7 @@ impl Prep {
         if self.end == Some(zxid) {
             // The client is disconnected when this leader steps down, and retries with the next
             // leader.
-            self.is_used_up = true;
+            self.is_epoch_exhausted = true;
             return Written::Txn;
         }
 
@@ -206,11 +206,11 @@ impl Prep {
     }
 
     pub(super) fn has_work(&self) -> bool {
-        !self.group.is_empty() || self.is_used_up
+        !self.group.is_empty() || self.is_epoch_exhausted
     }
 
-    pub(super) fn take_end(&mut self) -> Option<Zxid> {
-        let is_used_up = std::mem::take(&mut self.is_used_up);
-        if is_used_up { self.end } else { None }
+    pub(super) fn take_epoch_end(&mut self) -> Option<Zxid> {
+        let is_epoch_exhausted = std::mem::take(&mut self.is_epoch_exhausted);
+        if is_epoch_exhausted { self.end } else { None }
     }
 }

@@ -76,7 +76,7 @@ impl Stages {
                 self.context.set_role(PipelineRole::Looking, &mut tree);
                 self.begin_hold(ended, clients);
                 self.prep.stop();
-                self.forwarder.forget();
+                self.forwarder.clear_waiters();
                 self.finalize.audits.suspend();
                 return;
             }

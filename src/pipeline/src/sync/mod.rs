@@ -120,7 +120,7 @@ impl SyncProcessor {
         let is_inline = match wake {
             Wake::Nobody => return,
             Wake::WriteHere => self.may_write_inline(),
-            Wake::Disk => false,
+            Wake::SyncThread => false,
         };
         let may_write_here = is_inline && !self.is_member();
         if may_write_here && self.write_inline() {
@@ -156,7 +156,7 @@ impl SyncProcessor {
 
     /// How long the current inline write has kept its thread from reading client sockets. Zero
     /// below `PAUSE_MIN`.
-    pub(crate) fn keeps_from_clients_for(&self) -> Duration {
+    pub(crate) fn inline_write_stall(&self) -> Duration {
         let busy = self.disk.is_inline().then(|| self.busy_for());
         busy.filter(|busy| *busy >= PAUSE_MIN).unwrap_or_default()
     }
