@@ -29,11 +29,13 @@ impl Completion {
         }
     }
 
+    /// Keeps a batch's admission permit until this transaction is applied or dropped.
     pub(crate) fn hold(&mut self, permit: AdmissionPermit) {
         self.admission = Some(permit);
     }
 
-    /// The waiting connection. If the handle has none, `find` may supply one.
+    /// Returns the connection that waits for the transaction. If the handle has none, as for a
+    /// write that a learner has forwarded, `find` may supply one.
     pub(crate) fn client_or(
         &mut self,
         find: impl FnOnce() -> Option<Arc<Client>>,

@@ -7,17 +7,19 @@ use proto::OpCode;
 use proto::additions::hand_over::HandOverResponse;
 use proto::additions::piggyback::Revalidate;
 
-/// Decides what is committed. Called with no locks held except the log's.
+/// The quorum peer as the sync and commit stages see it. The peer decides what is committed. Called
+/// with no locks held except the log's.
 pub trait Quorum: Send + Sync {
-    /// Prep has transactions to propose. The quorum fetches them from the sync stage, by
-    /// `take_proposal`.
+    /// Tells the quorum peer that prep has transactions to propose. The peer fetches them by
+    /// [`Replica::take_proposal`](crate::Replica::take_proposal).
     fn propose(&self);
     /// Reports that everything up to `zxid` is on disk.
     fn on_durable(&self, zxid: Zxid);
     /// Whether this server acknowledges what it logs. An observer does not. May be called under the
     /// prep lock.
     fn acknowledges(&self) -> bool;
-    /// Local clients have issued syncs: see [`Replica::take_syncs`](crate::Replica::take_syncs).
+    /// Tells the quorum peer that this leader's own clients have issued syncs. The peer fetches
+    /// them by [`Replica::take_syncs`](crate::Replica::take_syncs).
     fn sync(&self);
 }
 
@@ -37,7 +39,7 @@ pub trait Forward: Send + Sync {
         ids: &[Id],
         joined_at: Zxid,
     );
-    /// Queues the question whether a session is still valid.
+    /// Queues a REVALIDATE packet, which asks the leader whether a session is still valid.
     fn revalidate(&self, request: Revalidate);
 
     /// Sends the queued requests. Called with no lock held.
@@ -46,6 +48,8 @@ pub trait Forward: Send + Sync {
 
 /// Asks the leader for a hand-over. Called under the tree's read lock and a client's lock.
 pub trait Leadership: Send + Sync {
+    /// Asks that leadership pass to the member `to`, if one is named. `ticket` identifies the
+    /// request in [`Leadership::take_result`], and is the id of the client's session.
     fn request(&self, to: Option<ServerId>, ticket: i64);
     /// The current leader, and the refusal of the request with this ticket, if there is one.
     fn take_result(&self, ticket: i64) -> HandOverResponse;

@@ -18,12 +18,13 @@ pub(crate) const GROUP_BYTES_MAX: usize = 32 << 20;
 const SPARE_GROUPS_MAX: usize = 8;
 const SPARE_BYTES_MAX: usize = 1 << 20;
 
-/// Consecutive transactions.
+/// Consecutive transactions that are proposed, logged or applied together.
 #[derive(Default)]
 pub(crate) struct Group {
     /// The transactions, each with a four-byte length prefix.
     pub bytes: Vec<u8>,
     pub txns: Vec<GroupTxn>,
+    /// The zxid of the last transaction.
     pub last: Zxid,
     /// Prepared on this server, as opposed to received from a leader.
     pub is_prepared: bool,
@@ -41,6 +42,7 @@ pub(crate) enum GroupSource {
 }
 
 impl GroupSource {
+    /// Records that the group also has transactions from `other`.
     pub(crate) fn add(&mut self, other: GroupSource) {
         if *self == GroupSource::Nobody {
             *self = other;
@@ -50,6 +52,7 @@ impl GroupSource {
     }
 }
 
+/// The position of one transaction in its group's bytes, and who waits for the transaction.
 pub(crate) struct GroupTxn {
     /// Offset of the transaction in the group's bytes, after the length prefix.
     pub start: usize,
@@ -107,7 +110,8 @@ impl Group {
         self.is_prepared = false;
     }
 
-    /// The transactions in the form in which they are proposed.
+    /// Copies the transactions into the form in which they are proposed. If all are small, they
+    /// share one buffer. Otherwise each gets its own.
     pub(crate) fn proposals(&self) -> Vec<Txn> {
         // A link that holds one large transaction must not keep the whole group in memory.
         let is_small = |txn: &GroupTxn| txn.end - txn.start < SHARED_TXN_BYTES_MIN;
@@ -189,7 +193,7 @@ pub(crate) struct Totals {
 }
 
 impl Totals {
-    /// For consecutive transactions of one group.
+    /// Adds up `txns`, which must be consecutive transactions of one group.
     pub(crate) fn of(txns: &[GroupTxn]) -> Totals {
         let ends = txns.first().zip(txns.last());
         Totals {
@@ -204,6 +208,7 @@ impl Totals {
 pub(crate) struct GroupPool(Mutex<Vec<Group>>);
 
 impl GroupPool {
+    /// Empties a group and keeps its buffers, unless the pool is full or the group is large.
     pub(crate) fn put(&self, mut group: Group) {
         group.clear();
         let mut spare = self.0.lock();

@@ -203,7 +203,9 @@ impl Pipeline {
         intake::receive(&self.stages, client, input, grants)
     }
 
-    /// Continues a handshake that waits. Always ready if the handshake is overdue.
+    /// Continues a handshake that waits, for example for the end of an election. If the handshake
+    /// must wait longer, registers `waker` and returns `Pending`. An overdue handshake waits no
+    /// longer: the client is served or refused now.
     pub fn poll_handshake(
         &self,
         client: &Arc<Client>,

@@ -165,8 +165,9 @@ pub trait Replica: Send + Sync {
 
     // Learning. A learner gets the leader's responses, for its own clients or for an observer.
 
-    /// Continues the handshake that waits for the leader's decision. Returns the observer's link if
-    /// an observer asked.
+    /// Handles the leader's response to the oldest revalidation of session `id`, and continues the
+    /// handshake that waits for that response. If an observer asked, returns the observer's link,
+    /// so that the caller can relay the response.
     fn revalidated(&self, id: SessionId, validity: Validity) -> Option<LinkId>;
 
     /// Notes that an observer waits for the response to this packet, and calls `send` to pass the
@@ -180,7 +181,8 @@ pub trait Replica: Send + Sync {
 
     // Syncs, on a leader or a learner. They get their responses in the order of the requests.
 
-    /// Takes the new syncs of this leader's own clients, each as the last zxid prepared before it.
+    /// Takes the new syncs of this leader's own clients. Returns, for each sync, the last zxid that
+    /// was prepared before the sync arrived.
     fn take_syncs(&self) -> Vec<Zxid>;
 
     /// Records the response to the oldest sync. Returns the observer's link if an observer asked,

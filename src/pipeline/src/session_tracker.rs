@@ -41,8 +41,8 @@ impl SessionTracker<'_> {
         self.touch_session(session, now);
     }
 
-    /// The same for input that cannot be handled yet, so that the delay does not expire the
-    /// session.
+    /// Renews the session of a connection whose input cannot be handled yet, so that the delay does
+    /// not expire the session.
     pub fn touch_connection(self, client: &Client) {
         let now = self.0.context.now();
         client.mark_heard(now);
@@ -51,14 +51,19 @@ impl SessionTracker<'_> {
         }
     }
 
+    /// Renews the session here, and queues the touch for the other members.
     #[inline]
     fn touch_session(self, session: &Arc<Session>, now: SessionTime) {
         self.0.context.sessions.touch(session, now);
         self.0.forwarder.record_touch(session, now);
     }
 
-    /// A member heard the client `age` ago. If the client has moved since, the timeout of its new
-    /// connection is kept. A touch that changes the timeout counts as new, whatever its age.
+    /// Renews session `id`, because the member on `link` reports that the client was heard `age`
+    /// ago, on a connection with this `timeout`.
+    ///
+    /// If the client has moved since, to this server or to another link, the timeout of the new
+    /// connection is kept. Otherwise a report with a different timeout changes the session's
+    /// timeout, and counts as a touch at this moment, whatever its age.
     pub(crate) fn touch_remote(
         self,
         link: LinkId,
@@ -91,7 +96,9 @@ impl SessionTracker<'_> {
         }
     }
 
-    /// Shortens the full timeouts that a new term began with. Call on a leader that has learned
+    /// Brings each global session's deadline forward to what follows from the time at which the
+    /// client was last heard. A new leader first gives every session a full timeout, so a dead
+    /// client's session would outlive each election by that long. Call on a leader that has learned
     /// from a quorum when each client was last heard.
     pub fn continue_timeouts(self) {
         let context = &self.0.context;
@@ -101,9 +108,14 @@ impl SessionTracker<'_> {
         }
     }
 
-    /// Call every second. Touches the sessions whose heartbeats are unread, and closes idle
-    /// connections that no session timeout covers: those before their handshake or after their last
-    /// request. Also ends the waits for memory that stalled clients cause.
+    /// Does the periodic checks of all connections. Call every second.
+    ///
+    /// Touches the sessions whose heartbeats may be unread, and closes idle connections that no
+    /// session timeout covers: those before their handshake or after their last request.
+    ///
+    /// Also ends the waits for memory that stalled clients cause: wakes the reads that have waited
+    /// long enough for output memory, and evicts a client that has stalled in the middle of a
+    /// request while input memory is contended.
     pub fn check_connections(self, idle_timeout: Duration) {
         let instant = Instant::now();
         let context = &self.0.context;
@@ -131,6 +143,8 @@ impl SessionTracker<'_> {
         }
     }
 
+    /// Renews the client's session if heartbeats may be unread because of backpressure or a busy
+    /// thread.
     pub(crate) fn touch_if_unread(self, client: &Client, now: SessionTime) {
         if let Some(session) = open_session(client)
             && Liveness::must_touch(client, &session, now)
@@ -175,9 +189,9 @@ impl SessionTracker<'_> {
         false
     }
 
-    /// Waits until the closes so far are applied. The server's own writes bypass admission, so
-    /// without this wait a client's write would queue behind the closes of all sessions that are
-    /// due.
+    /// Waits until the closeSession transactions that are prepared so far are applied, for at most
+    /// [`CLOSES_WAIT_MAX`]. The server's own writes bypass admission, so without this wait a
+    /// client's write would queue behind the closes of all sessions that are due.
     fn await_closes(self) {
         let Some(last) = self.0.prep.prepared() else {
             return;
@@ -189,8 +203,9 @@ impl SessionTracker<'_> {
         }
     }
 
-    /// Extends or expires a session that has reached its deadline. `role_before` was read before
-    /// that deadline.
+    /// Extends or expires a session that has reached its deadline. `role_before` is the role that
+    /// the caller read before finding the session due. If the role has changed since, the session
+    /// is kept.
     fn check_session(self, session: Arc<Session>, role_before: PipelineRole, now: SessionTime) {
         let context = &self.0.context;
         if let Some(deadline) = self.extended_deadline(&session, now) {
@@ -255,6 +270,9 @@ impl SessionTracker<'_> {
         all
     }
 
+    /// Returns a later deadline for a session that is due, or `None` if there is no reason to wait.
+    /// There are two reasons: a leader must wait while the client may still hold its locks, and any
+    /// server waits if the server itself may have missed heartbeats.
     fn extended_deadline(self, session: &Session, now: SessionTime) -> Option<SessionTime> {
         let conn = session.conn();
         let client = conn.and_then(|conn| self.0.connections.get(conn));
@@ -275,6 +293,9 @@ impl SessionTracker<'_> {
         )
     }
 
+    /// Whether the leases forbid this leader to expire the session at `now`. For example, the
+    /// client may be connected to a follower that has not reported its touches, and may still rely
+    /// on its ephemeral znodes.
     fn may_hold_locks(self, session: &Session, now: SessionTime) -> bool {
         // The times are read under the lock, so that they have the touches of every report that the
         // machine has.

@@ -34,8 +34,11 @@ pub(crate) struct Stages {
 
 /// What an election has cost this member's clients so far.
 pub(crate) struct ElectionCost {
+    /// When the outage began.
     pub since: SessionTime,
+    /// The connections that were kept until the next role.
     pub held: u64,
+    /// The connections with a session that were closed.
     pub closed: u64,
 }
 
@@ -85,7 +88,8 @@ impl Stages {
         }
     }
 
-    /// Submits a server-generated request. Returns false if this server is neither leader nor
+    /// Prepares a write that the server itself issues, such as the closeSession of an expired
+    /// session, and schedules the flush. Returns false if this server is neither leader nor
     /// standalone.
     pub(crate) fn submit_own(&self, session: SessionId, op: Write, body: &[u8]) -> bool {
         let tree = self.context.tree.read();

@@ -10,6 +10,7 @@ use crate::group::Group;
 /// larger.
 const GROUPS_MAX: usize = 2;
 
+/// A bounded queue of durable groups, from the log writer to the apply thread.
 #[derive(Default)]
 pub(super) struct ApplyQueue {
     state: Mutex<DurableGroups>,
@@ -33,6 +34,7 @@ impl ApplyQueue {
         state.groups.is_empty() && !state.is_applying
     }
 
+    /// Queues a group for the apply thread. Blocks while the queue is full.
     pub(crate) fn push(&self, group: Group) {
         let mut state = self.state.lock();
         while state.groups.len() >= GROUPS_MAX {

@@ -66,7 +66,7 @@ impl CommitProcessor {
         }
     }
 
-    /// From now on `quorum` decides what is committed.
+    /// Makes this the commit stage of a member. From now on `quorum` decides what is committed.
     pub(crate) fn join(&self, quorum: Arc<dyn Quorum>, log: LogHandle) {
         let member = Member {
             quorum,
@@ -76,7 +76,7 @@ impl CommitProcessor {
         assert!(is_first, "a server joins its ensemble once");
     }
 
-    /// `None` on a standalone server.
+    /// The member's quorum peer, or `None` on a standalone server.
     pub(crate) fn quorum(&self) -> Option<&dyn Quorum> {
         self.member.get().map(|member| &*member.quorum)
     }
@@ -96,7 +96,12 @@ impl CommitProcessor {
 
     /// Takes a group that has just become durable, and that follows zxid `after`. The caller must
     /// hold the log's lock.
-    /// `is_more_waiting`: the log writer has another group to write.
+    ///
+    /// A member only reports the group's last zxid to the quorum peer, and applies its other copy
+    /// of the group on delivery. On a standalone server the group is now committed, and is applied
+    /// either here or on the apply thread. `is_more_waiting` says that the log writer has another
+    /// group to write, which makes the hand-off of a large group worthwhile. A group never
+    /// overtakes those that the apply thread still has.
     pub(crate) fn on_logged(&self, after: Zxid, group: Group, is_more_waiting: bool) {
         group.assert_follows(after);
 
@@ -134,6 +139,12 @@ impl CommitProcessor {
         self.deliver_to(up_to, &*self.next)
     }
 
+    /// Passes the transactions up to the committed zxid `up_to` to `next`, a group at a time and in
+    /// zxid order. They come from the cache, or else from the log. Does nothing on a standalone
+    /// server.
+    ///
+    /// Several threads may call this at once. Each group is chosen and applied under the lock
+    /// `Context::applying`, so no transaction is applied twice.
     pub(crate) fn deliver_to(&self, up_to: Zxid, next: &dyn Final) -> Result<(), StorageError> {
         let Some(member) = self.member.get() else {
             return Ok(());
@@ -173,14 +184,15 @@ impl CommitProcessor {
         self.spare.take()
     }
 
-    /// A snapshot at `zxid` is going to replace the log. Call in order with the appends.
+    /// Forgets all undelivered proposals, because a snapshot at `zxid` is going to replace the log.
+    /// Call in order with the appends.
     pub(crate) fn reset_to(&self, zxid: Zxid) {
         self.truncate_after(Zxid::ZERO);
         self.truncate_after(zxid);
     }
 
-    /// The log is going to be truncated after `zxid`. Call in order with the appends, when all
-    /// earlier ones are durable.
+    /// Forgets the proposals after `zxid`, because the log is going to be truncated there. Call in
+    /// order with the appends, when all earlier ones are durable.
     pub(crate) fn truncate_after(&self, zxid: Zxid) {
         if let Some(member) = self.member.get() {
             member.uncommitted.truncate_after(zxid);

@@ -18,6 +18,7 @@ const READ_BYTES_MAX: usize = GROUP_BYTES_MAX / 4;
 /// Beyond this size, the cache drops a leader's transactions once they are durable.
 const CACHED_BYTES_MAX: usize = 2 * GROUP_BYTES_MAX;
 
+/// The undelivered transactions: a cache of groups, backed by the log.
 pub(super) struct Uncommitted {
     log: LogHandle,
     cache: Mutex<Cache>,
@@ -51,6 +52,7 @@ impl Uncommitted {
         Uncommitted { log, cache }
     }
 
+    /// Caches the group that is appended to the log next.
     pub(crate) fn push(&self, group: Group) {
         let mut cache = self.cache.lock();
         let after = std::mem::replace(&mut cache.last, group.last);
@@ -63,8 +65,9 @@ impl Uncommitted {
         });
     }
 
-    /// Drops old groups that can be read from the log, so that they take at most half of `memory`.
-    /// A group prepared here is always kept, because it carries the completion handles.
+    /// Evicts old groups that can be read back from the log, which ends at `durable`. The newest
+    /// groups are kept, up to half of `memory` or [`CACHED_BYTES_MAX`], whichever is less. A group
+    /// prepared here is always kept, because the group carries the completion handles.
     pub(crate) fn trim(&self, durable: Zxid, memory: &Account) {
         let bytes_max = hooks::scaled(CACHED_BYTES_MAX.min(memory.limit() / 2));
         let mut cache = self.cache.lock();
@@ -82,8 +85,12 @@ impl Uncommitted {
         });
     }
 
-    /// Takes the next transactions after `applied` from memory. If they are not cached, `Err` is
-    /// the zxid up to which the log must be read.
+    /// Takes the next group after `applied` from the cache, but no transaction beyond `up_to`. If
+    /// the next transactions are not cached, `Err` is the zxid up to which the log must be read.
+    ///
+    /// For example, the cache has one group with zxids 8 to 12, and `up_to` is 10. If `applied` is
+    /// 5, the result is `Err(7)`. If `applied` is 7, the result is 8 to 10, and the cache keeps 11
+    /// and 12.
     pub(crate) fn take_cached(&self, applied: Zxid, up_to: Zxid) -> Result<Group, Zxid> {
         let entries = &mut self.cache.lock().entries;
         while entries
@@ -108,7 +115,8 @@ impl Uncommitted {
         Ok(part)
     }
 
-    /// Reads the next transactions after `after` from the log.
+    /// Reads the transactions that follow `after` from the log, up to `up_to` or about
+    /// [`READ_BYTES_MAX`]. Panics if the log has none or has a hole, because they are committed.
     pub(crate) fn read(&self, after: Zxid, up_to: Zxid) -> Result<Group, StorageError> {
         let mut group = Group {
             last: after,
@@ -138,6 +146,8 @@ impl Uncommitted {
         Ok(group)
     }
 
+    /// Drops each group that ends after `zxid`, which becomes the end of the log. If a dropped
+    /// group began earlier, that part is read from the log when needed.
     pub(crate) fn truncate_after(&self, zxid: Zxid) {
         let mut cache = self.cache.lock();
         cache.entries.retain(|entry| entry.group.last <= zxid);

@@ -141,12 +141,15 @@ impl PendingAudits {
         suspended.extend(current.drain());
     }
 
+    /// Drops the requests that were set aside. Call after the resend, when their transactions can
+    /// no longer arrive.
     pub(crate) fn forget_suspended(&self) {
         self.0.lock().suspended.clear();
     }
 }
 
-/// Builds the records for a completed request.
+/// Builds the records for a completed request. A multi that has succeeded gets one record per
+/// audited operation, and one that has failed gets a single failure record.
 fn audit_completed(
     session: SessionId,
     request: &AuditedRequest,
@@ -192,7 +195,8 @@ fn audit_completed(
     }
 }
 
-/// One record per operation if the multi succeeded, otherwise a single failure record.
+/// Builds one record for each audited operation of a multi that has succeeded. `body` is the
+/// request, and `results` has the result of each operation.
 fn audit_multi(
     common: &CommonFields,
     mut body: &[u8],
@@ -217,8 +221,9 @@ fn audit_multi(
     }
 }
 
-/// For a request that uses ClickHouse Keeper's extensions. Only the transaction shows which znodes
-/// changed.
+/// Builds the records of a successful request that uses ClickHouse Keeper's extensions. Only the
+/// transaction shows which znodes changed, so each operation of the request is paired with its
+/// parts of the transaction. A part that is only a check has changed nothing, and gets no record.
 fn audit_extended(
     common: &CommonFields,
     op: OpCode,
@@ -276,7 +281,8 @@ struct OperationFields {
 }
 
 impl OperationFields {
-    /// Advances `body` past the request.
+    /// Decodes the audited fields of one operation, and advances `body` past the operation. Returns
+    /// `None` if the opcode is unknown here or the body is malformed.
     fn read(op: OpCode, body: &mut &[u8]) -> Option<OperationFields> {
         let asked = |operation, path: &Text<'_>| OperationFields {
             operation,
@@ -333,6 +339,8 @@ impl OperationFields {
         })
     }
 
+    /// Builds the operation's record. `made` is the path that was actually written, as with a
+    /// sequence number, and replaces the requested path.
     fn record(&self, common: &CommonFields, made: Option<&str>, outcome: Outcome) -> AuditRecord {
         let path = made.unwrap_or(&self.path);
         let acl = self.acl.as_deref();
@@ -354,6 +362,7 @@ struct CommonFields {
 }
 
 impl CommonFields {
+    /// Builds one record from the shared fields and those of one operation.
     fn record(
         &self,
         operation: &str,

@@ -134,8 +134,10 @@ impl FinalProcessor {
         }
     }
 
-    /// Applies the first of `txns`, and more until watches have taken too long or there is too much
-    /// output. Returns how many were applied, and the tree's last zxid.
+    /// Applies transactions from the front of `txns` under one acquisition of the tree's write
+    /// lock. Applies at least one, and stops early once watches have taken too long or there is too
+    /// much output. `bytes` is the buffer of their group. Returns how many were applied, and the
+    /// tree's last zxid.
     fn apply_chunk(
         &self,
         bytes: &[u8],
@@ -188,7 +190,12 @@ impl FinalProcessor {
         (count, last)
     }
 
-    /// Applies one transaction, and responds if its client is connected here.
+    /// Applies one transaction to the tree, fires its watches, and responds if its client is
+    /// connected here.
+    ///
+    /// Also keeps the sessions in step: a createSession begins to track the session, a closeSession
+    /// removes the session, and a [`fence`] that no connection here waits for closes the connection
+    /// that the session has left.
     fn apply_txn(&self, txn: &[u8], completion: &mut Completion, chunk: &mut Chunk<'_, '_>) {
         let Context {
             settings, sessions, ..
@@ -241,6 +248,8 @@ impl FinalProcessor {
         }
     }
 
+    /// Builds the audit records of an applied transaction, if a client of this server has requested
+    /// the write. A learner knows the request by its number, and a leader by its zxid.
     #[cold]
     fn audit_request(
         &self,
@@ -256,8 +265,9 @@ impl FinalProcessor {
         self.audits.on_applied(key, done, records);
     }
 
-    /// Forgets the session, and closes its connection unless that connection is the `requester` of
-    /// the close.
+    /// Handles an applied closeSession, which has deleted this many `ephemerals`. Forgets the
+    /// session, records its end in the client log, and closes its connection unless that connection
+    /// is the `requester` of the close.
     fn on_session_closed(
         &self,
         header: &TxnHeader,
@@ -298,9 +308,12 @@ impl FinalProcessor {
         }
     }
 
-    /// Closes the connection that the session has left, if that connection is to this server. The
-    /// fence also counts as a touch, because the leader may fail before its next ping spreads the
-    /// handshake's touch.
+    /// Handles an applied [`fence`] that no connection here waits for: closes the connection that
+    /// the session has left, if that connection is to this server. A connection that still waits
+    /// for its own fence stays open.
+    ///
+    /// The fence also counts as a touch, because the leader may fail before its next ping spreads
+    /// the handshake's touch.
     #[cold]
     fn on_session_moved(&self, id: SessionId, dispatcher: &WatchDispatcher<'_>) {
         let Some(session) = self.context.sessions.get(id) else {
@@ -332,6 +345,10 @@ impl FinalProcessor {
     /// to the syncs before that request were lost with the role, but the transaction is proof
     /// enough: it was committed after the syncs arrived. The reads behind those syncs must not see
     /// the transaction.
+    ///
+    /// For example, a client sends a sync, a getData and a setData, and the leader fails. If the
+    /// next leader commits the setData, the sync and the getData get their responses just before
+    /// the setData is applied.
     #[cold]
     fn complete_earlier_syncs(&self, txn: &[u8], chunk: &mut Chunk<'_, '_>) {
         let Ok(header) = jute::from_slice::<TxnHeader>(txn) else {
@@ -352,8 +369,9 @@ impl FinalProcessor {
         }
     }
 
-    /// Calls `respond` with the xid of the client's job, unless the connection has closed. The
-    /// caller must hold no lock.
+    /// Completes the job at the head of a connection's queue, such as an admin command or a SASL
+    /// step. Calls `respond` with the job's xid, serves the requests behind the job, and flushes.
+    /// Does nothing if the connection has closed. The caller must hold no lock.
     pub(crate) fn complete_job(
         &self,
         client: &Client,

@@ -11,8 +11,12 @@ use datatree::ops::{self, Read, ReadContext, WatchTable};
 use datatree::tree::Tree;
 use proto::ErrorCode;
 
-/// Serves one read from the current tree. Returns the cost, in the units of
-/// [`ops::estimate_response_bytes`].
+/// Serves one read from the current tree, and appends the response to the connection's output.
+/// Returns the cost, in the units of [`ops::estimate_response_bytes`].
+///
+/// A setWatches may fire events for changes that the client has missed, and those precede the
+/// response. If a setWatches exceeds the limit on watches, the client gets only the events, and the
+/// connection is closed.
 #[expect(clippy::too_many_arguments)]
 pub(crate) fn execute(
     context: &Context,

@@ -67,8 +67,10 @@ impl FinalProcessor {
         })
     }
 
-    /// Removes the transaction's request from the queue, and responds to that request. Returns the
-    /// arrival time and the operation of a client's write.
+    /// Removes the transaction's request from the head of the queue, and completes that request. A
+    /// write gets its response, a handshake gets its new session, and a fence only lets the
+    /// connection continue. Returns the arrival time and the operation if the request was a
+    /// client's write.
     fn complete_head(
         &self,
         client: &Client,
@@ -151,8 +153,9 @@ impl FinalProcessor {
         None
     }
 
-    /// Responds to all queued requests up to the next write, and returns their number. Sets
-    /// `oldest`, if unset, to the arrival time of the first.
+    /// Responds to the requests at the head of the queue, up to the first that must still wait,
+    /// such as a write. Returns the number of responses that count in the metrics. Sets `oldest`,
+    /// if unset, to the arrival time of the first of those.
     pub(crate) fn respond_to_waiting(
         &self,
         client: &Client,
@@ -253,8 +256,13 @@ impl FinalProcessor {
         None
     }
 
-    /// Executes a queued read, unless znodes have grown so much since the estimate that reads would
-    /// hold up applying.
+    /// Executes a queued read, or closes the connection if znodes have grown so much since the read
+    /// was queued that reads would hold up applying.
+    ///
+    /// For example, a getData is queued while its znode has 10 bytes, and the znode has 1 MB when
+    /// the read runs. The work beyond the estimate is charged to the connection's allowance, and
+    /// once that is used up, to a budget of the whole server. While that budget is exceeded, and
+    /// always for a multiRead, the charge comes first and may fail.
     fn read(
         &self,
         client: &Client,
@@ -300,6 +308,7 @@ impl FinalProcessor {
     }
 }
 
+/// A read that has waited in its connection's queue.
 struct QueuedRead<'a> {
     xid: i32,
     op: Read,
@@ -320,6 +329,8 @@ pub(super) struct ResponseMetrics<'a> {
     unrecorded: Option<Unrecorded>,
 }
 
+/// Consecutive responses of one connection, with one arrival time, that are not yet recorded in the
+/// metrics.
 struct Unrecorded {
     client: Arc<Client>,
     arrived: Option<Instant>,
@@ -339,6 +350,9 @@ impl ResponseMetrics<'_> {
         }
     }
 
+    /// Counts the responses that the transaction `zxid` has released. They join the unrecorded ones
+    /// if the connection and the arrival time are the same, and otherwise those are recorded first.
+    /// Only the first write of such a run is reported if slow.
     pub(crate) fn add(
         &mut self,
         client: &Arc<Client>,
@@ -373,6 +387,7 @@ impl ResponseMetrics<'_> {
         same.last = zxid;
     }
 
+    /// Records the unrecorded responses in the metrics of the server and of their connection.
     pub(crate) fn flush(&mut self) {
         let Some(batch) = self.unrecorded.take() else {
             return;

@@ -35,6 +35,8 @@ pub(super) struct WatchDispatcher<'a> {
     /// Bytes of events and read responses added to output buffers.
     pub output_bytes: usize,
     permissions: ReadPermissions<'a>,
+    /// Reused lists of the recipients of one event: those that watch the znode itself, those with a
+    /// recursive watch on an ancestor, and those that watch the children of a deleted znode.
     here: Vec<ConnId>,
     above: Vec<ConnId>,
     children: Vec<ConnId>,
@@ -78,6 +80,8 @@ impl ReadPermissions<'_> {
         *all_may
     }
 
+    /// Whether the ACL lets a connection with these identities read. Many identities are indexed
+    /// once per connection, and again if they have changed.
     fn may_read(&mut self, conn: ConnId, ids: &Arc<[Id]>, acl: &AclList) -> bool {
         self.work += auth::weight(acl);
         if ids.len() <= FEW_IDS {
@@ -145,6 +149,13 @@ impl<'a> WatchDispatcher<'a> {
         }
     }
 
+    /// Queues one watch event for those connections in `to` that `acl` allows to read the znode.
+    /// There are three ways:
+    ///
+    /// - Once the transaction has exceeded [`COPIES_MAX`], the event is stored once and shared.
+    /// - An event that everybody may read joins a batch of events with the same recipients, which
+    ///   is copied out later.
+    /// - Any other event is copied at once, after an ACL check for each connection.
     fn send(&mut self, zxid: Zxid, kind: EventType, path: &str, acl: &AclList, to: &[ConnId]) {
         if to.is_empty() {
             return;
@@ -192,6 +203,10 @@ impl<'a> WatchDispatcher<'a> {
 
     /// Stores one shared copy of an event for the connections in `to` that `acl` allows to read the
     /// znode.
+    ///
+    /// `acl` is `None` if everybody may read. The recipients are computed once for each pair of
+    /// `to` and `acl`. If that work exceeds [`GROUPING_WORK_MAX`], the connections are closed
+    /// instead.
     #[cold]
     fn share(&mut self, to: &[ConnId], acl: Option<&AclList>, put: impl FnOnce(&mut Vec<u8>)) {
         self.distribute();
@@ -224,6 +239,8 @@ impl<'a> WatchDispatcher<'a> {
         self.shared.push(audience, put);
     }
 
+    /// Closes connections whose events would cost too much to deliver, and begins to remove their
+    /// watches.
     fn disconnect(&mut self, conns: &[ConnId]) {
         for conn in conns {
             let client = self.watchers.clients.get(conn);
@@ -267,6 +284,7 @@ impl<'a> WatchDispatcher<'a> {
         self.distribute();
     }
 
+    /// Gives each recipient a cursor over its selection of the transaction's shared events.
     #[cold]
     fn distribute_shared(&mut self) {
         self.grouping_work = 0;
@@ -304,6 +322,8 @@ impl<'a> WatchDispatcher<'a> {
         self.events = 0;
     }
 
+    /// Whether watches have cost so much work that the locks must be released before the next
+    /// transaction.
     pub(crate) fn took_long(&self) -> bool {
         self.permissions.work > WORK_MAX
     }
@@ -321,6 +341,8 @@ impl<'a> WatchDispatcher<'a> {
         fired.record(watches as i64);
     }
 
+    /// Fires the watches that an event on `path` triggers. Leaves the watchers in `self.here` and
+    /// `self.above`, where the handling of a deletion looks for duplicates.
     fn trigger(&mut self, zxid: Zxid, kind: EventType, path: &str, acl: &AclList) {
         let table = match kind {
             EventType::NODE_CHILDREN_CHANGED => Table::Child,

@@ -36,9 +36,9 @@ pub(crate) fn body() -> Vec<u8> {
     encoded(&(header, check, MultiHeader::END))
 }
 
-/// Whether the transaction is a fence that is in effect. A client's own multi may look the same,
-/// and then proves just as well where the session was. Needs no lookup, so that other transactions
-/// cost nothing.
+/// Whether the transaction is a fence that is in effect: a multi that is no longer than a fence,
+/// and has not failed with `SESSION_MOVED`. A client's own multi may look the same, and then proves
+/// just as well where the session was. Needs no lookup, so that other transactions cost nothing.
 #[inline]
 pub(crate) fn is_fence(header: &TxnHeader, txn: &[u8], applied: &Applied<'_>) -> bool {
     header.op == OpCode::MULTI

@@ -141,6 +141,8 @@ impl LearnerRequests<'_> {
         (decoded.map(|()| submitted), wake)
     }
 
+    /// Turns one forwarded request into a transaction. That is an error transaction if the session
+    /// check fails, the disk is too full, or the opcode is not a write.
     fn prepare_one(
         &self,
         origin: Origin,
@@ -181,7 +183,14 @@ impl LearnerRequests<'_> {
         prep.submit(tree, &self.context.rules, time, request);
     }
 
-    /// Checks the session of a forwarded request. Call under the prep lock: see [`Prep::claim_session`].
+    /// Checks the session of a forwarded request, and returns the errors with which the request
+    /// must fail. Call under the prep lock: see [`Prep::claim_session`].
+    ///
+    /// The check also updates the session. A createSession begins to track the session, and a
+    /// closeSession marks the session as closing. Any other request claims the session for
+    /// `origin`, and gets `SESSION_MOVED` if that fails. An unknown session has expired, unless it
+    /// may be a local session of another server. Such a session may write, but may not create
+    /// ephemerals.
     fn claim(&self, id: SessionId, origin: Origin, request: &ForwardedRequest) -> SessionErrors {
         if request.op == OpCode::CREATE_SESSION {
             let session = self.track_requested(request);
@@ -235,9 +244,12 @@ impl LearnerRequests<'_> {
             })
     }
 
-    /// Revalidates a session whose client has reconnected to that learner. Returns false if the
-    /// session has ended. `server_byte` is set if the learner submits the fence. Otherwise this
-    /// leader does.
+    /// Moves a session to the learner on `link`, at which the client has reconnected, and renews
+    /// the session with the new `timeout`. Returns false if the session cannot be resumed, usually
+    /// because the session has ended.
+    ///
+    /// `server_byte` is set if the learner submits the [`fence`]. Otherwise, as for a Java learner,
+    /// this leader does so if fences are in use.
     pub(crate) fn revalidate(
         &self,
         link: LinkId,
@@ -262,6 +274,8 @@ impl LearnerRequests<'_> {
         true
     }
 
+    /// Prepares a session's [`fence`] as if the learner on `link` had forwarded the request.
+    /// Returns the flush that the caller must schedule.
     fn submit_fence(&self, link: LinkId, session: SessionId) -> Wake {
         let request = ForwardedRequest {
             session_id: session,

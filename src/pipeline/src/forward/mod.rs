@@ -51,6 +51,7 @@ pub(crate) struct Forwarder {
     touched: Mutex<Vec<Arc<Session>>>,
     /// The current and the previous period of serving. No other lock is taken under this one.
     periods: Mutex<ServingPeriods>,
+    /// See [`Forwarder::joined_at`].
     joined_at: AtomicZxid,
     /// Some connections may have requests from an earlier role that are not resent yet.
     has_suspended: AtomicBool,
@@ -69,6 +70,7 @@ pub(crate) struct Forwarder {
 /// of an overtaken write early, and each thread has at most one write that is numbered and not yet
 /// sent.
 struct RequestNumbers {
+    /// The low byte of this server's id, shifted above the counter.
     server: u32,
     next: AtomicU32,
     /// The highest number that the leader has processed. Updated under the tree's write lock.
@@ -111,7 +113,7 @@ enum Syncer {
 /// What this server does once a sync is complete.
 pub(crate) enum Synced {
     Respond(Arc<Client>),
-    /// See [`resend`].
+    /// Submits the suspended requests again: see [`resend`].
     Resend,
 }
 
@@ -128,6 +130,8 @@ impl RequestNumbers {
     const OF_SERVERS: u32 = 1 << 31;
     const COUNTER_BITS: u32 = 23;
 
+    /// Assigns a number: the top bit, then the server's byte, then a counter of 23 bits that wraps
+    /// around.
     fn next(&self) -> i32 {
         let counter = self.next.fetch_add(1, Ordering::Relaxed) % (1 << Self::COUNTER_BITS);
         (Self::OF_SERVERS | self.server | counter) as i32
@@ -187,7 +191,8 @@ impl Forwarder {
         assert!(is_first, "a server joins its ensemble once");
     }
 
-    /// Forgets all that was asked of the leader. Call when the role ends.
+    /// Forgets all requests that wait for the leader, and releases their admission permits. Call
+    /// when the role ends.
     pub(crate) fn clear_waiters(&self) {
         let mut waiting = self.waiting.lock();
         *waiting = Waiters::default();
@@ -225,8 +230,15 @@ impl Forwarder {
         }
     }
 
-    /// Returns the local connection whose forwarded request has become this transaction, if any.
-    /// Finalize asks about each transaction whose completion names no client.
+    /// Matches an applied transaction to the request that this learner has forwarded. Releases the
+    /// admission permits of the writes up to that one, and returns the connection that waits for
+    /// the transaction, if any. Finalize calls this for each transaction whose completion names no
+    /// client.
+    ///
+    /// A createSession is matched by session id. Any other transaction matches if its cxid is the
+    /// number of the request at the head of the queue of the session's connection. A member that is
+    /// looking matches too, because a new leader's DIFF may complete the writes of held
+    /// connections.
     pub(crate) fn on_delivered(
         &self,
         header: &TxnHeader,
@@ -288,6 +300,8 @@ impl Forwarder {
         }
     }
 
+    /// Forwards the createSession of a handshake, and remembers that `client` waits for the
+    /// transaction.
     pub(crate) fn open_session(&self, client: &Arc<Client>, session: SessionId, timeout: Duration) {
         let mut waiting = self.waiting.lock();
         waiting.opening.insert(session, client.clone());
@@ -296,6 +310,9 @@ impl Forwarder {
         self.request(session, 0, OpCode::CREATE_SESSION, &body, &[]);
     }
 
+    /// Asks the leader to revalidate the session that a handshake wants to resume. If fences are in
+    /// use, the request says that this learner submits the fence, and how far this learner had
+    /// applied when the handshake arrived.
     pub(crate) fn resume_session(&self, client: &Arc<Client>, handshake: &PendingHandshake) {
         let timeout = handshake.terms.timeout;
         let server_byte = self.uses_fences().then(|| self.context.sessions.server());
@@ -327,8 +344,8 @@ impl Forwarder {
         self.revalidate(Requester::Observer(link), id, timeout, pass_on);
     }
 
-    /// Queues the requester, and sends under the same lock, so that the queue order matches the
-    /// order on the wire.
+    /// Records who waits for the revalidation of session `id`, and calls `send`. Both happen under
+    /// one lock, so that the queue order matches the order on the wire.
     fn revalidate(
         &self,
         requester: Requester,
@@ -376,6 +393,7 @@ impl Forwarder {
         revalidation
     }
 
+    /// Forwards a client's sync to the leader. `permit` is held until the leader responds.
     pub(crate) fn sync(
         &self,
         client: &Arc<Client>,
@@ -395,8 +413,8 @@ impl Forwarder {
         self.sync_for(Syncer::Observer(link), None, pass_on);
     }
 
-    /// Queues the requester, and sends under the same lock, so that the queue order matches the
-    /// order on the wire.
+    /// Records who waits for a sync, and calls `send`. Both happen under one lock, so that the
+    /// queue order matches the order on the wire.
     fn sync_for(&self, syncer: Syncer, permit: Option<AdmissionPermit>, send: impl FnOnce()) {
         let mut waiting = self.waiting.lock();
         waiting.syncing.push_back((syncer, permit));
@@ -444,7 +462,8 @@ impl Forwarder {
         }
     }
 
-    /// Takes the queued sessions.
+    /// Takes the sessions that [`Forwarder::record_touch`] has queued. The next touch of each
+    /// queues that session again.
     pub(crate) fn take_touched(&self) -> Vec<Arc<Session>> {
         let touched = std::mem::take(&mut *self.touched.lock());
         touched.iter().for_each(|session| session.clear_touched());

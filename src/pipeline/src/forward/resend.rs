@@ -63,6 +63,10 @@ impl ServingPeriods {
         previous.fenced_since.is_none() || current.fenced_since.is_none_or(is_after_gap)
     }
 
+    /// Decides when the writes of the previous period may be resent. For example, a follower has
+    /// forwarded a write in epoch 5, and lost its link. If the follower next serves in epoch 6, the
+    /// write has either been applied or can never commit. If the follower rejoins in epoch 5, the
+    /// leader may still commit the write, so a sync must come first.
     fn resend_time(self) -> ResendTime {
         let ServingPeriods { previous, current } = self;
         let is_relayed = previous.is_relayed || current.is_relayed;
@@ -144,9 +148,13 @@ impl Forwarder {
         ended != PipelineRole::Leading || !state.queue.has_writes()
     }
 
-    /// Checks whether a held connection can go on. Call under the tree's write lock, before the
-    /// next role begins. Returns false if the connection must be closed. Otherwise takes back what
-    /// the undecided writes have done to the session, because they may never be resent.
+    /// Checks whether a held connection can go on in the next role. Call under the tree's write
+    /// lock, before that role begins. Returns false if the connection must be closed, because the
+    /// client may have moved unnoticed, or because the undecided writes are not safe to resend.
+    ///
+    /// Otherwise takes back what the undecided writes have done to the session, because they may
+    /// never be resent: a closeSession has marked the session as closing, and the creation of an
+    /// ephemeral may have upgraded a local session.
     pub(crate) fn prepare_resend(
         &self,
         state: &ClientState,

@@ -15,7 +15,9 @@ use crate::handlers::{AdminRequest, Handlers};
 /// a pending body is not charged to the memory budget.
 const BODY_BYTES_MAX: usize = 10 << 10;
 
-/// Submits a request of a connection that has no other request outstanding.
+/// Starts an administrative request as a job, and queues the entry that waits for the result. The
+/// connection must have no other request outstanding. The caller responds with the error, if there
+/// is one.
 #[cold]
 pub(crate) fn submit(
     handlers: &Handlers,

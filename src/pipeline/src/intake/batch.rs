@@ -96,7 +96,9 @@ impl<'a> Batch<'a> {
         (number, forwarding.is_extended)
     }
 
-    /// On a member: begins a sync. Returns false if the member neither learns nor leads any more.
+    /// Begins a client's sync on a member. A learner forwards the sync to the leader. A leader
+    /// notes the last prepared zxid, and has the quorum confirm the sync when the batch ends.
+    /// Returns false if the member neither learns nor leads any more.
     pub(crate) fn sync(
         &mut self,
         client: &Arc<Client>,
@@ -132,13 +134,17 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// The permits that the current request holds until the response.
+    /// Takes the permits that the current request holds until the response: the throttle's, and
+    /// `large` for a large request.
     #[inline]
     pub(crate) fn take_held(&mut self, large: Option<Large>) -> HeldPermits {
         held(self.throttle_permit.take(), large)
     }
 
-    /// Releases the locks and passes the batch's writes on. Returns how long the locks were held.
+    /// Ends the batch: releases the locks, sends the forwarded requests, records the metrics of the
+    /// immediate responses, and schedules the flush of the prepared writes. Returns how long the
+    /// locks were held.
+    ///
     /// The caller must have released the connection's state, because the log may be written on this
     /// thread.
     pub(crate) fn finish(self, client: &Client) -> Duration {

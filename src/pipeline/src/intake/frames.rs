@@ -47,8 +47,10 @@ impl<'b> Frames<'b> {
         self.count += 1;
     }
 
-    /// Returns the next frame and the input after it. `None` if more input is needed, or if the
-    /// input ends the connection.
+    /// Returns the next frame and the input after that frame, without advancing past the frame. The
+    /// frame lacks the length prefix and the extra bytes of a 64-bit xid. Returns `None` if more
+    /// input is needed, if an oversized request was being discarded, or if the input ends the
+    /// connection.
     #[inline]
     pub(super) fn next_frame(
         &mut self,
@@ -110,7 +112,9 @@ impl<'b> Frames<'b> {
         Some((header, request))
     }
 
-    /// Starts skipping an oversized request if possible, and otherwise closes the connection.
+    /// Handles a frame whose length is invalid. An oversized request of an established session goes
+    /// to [`oversized::reject`], once enough has arrived to name the request in the log. Any other
+    /// such frame closes the connection. Always returns `None`, which ends the batch.
     #[cold]
     fn reject_frame(
         &mut self,

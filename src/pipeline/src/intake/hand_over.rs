@@ -14,7 +14,7 @@ use proto::additions::hand_over::{HandOverRequest, HandOverResponse, Refusal, su
 
 use crate::stages::Stages;
 
-/// Serves a request of a connection that has no other request outstanding.
+/// Responds to a hand-over request. The connection must have no other request outstanding.
 #[cold]
 pub(crate) fn serve(stages: &Stages, state: &mut ClientState, tree: &Tree, xid: i32, body: &[u8]) {
     let response = execute(stages, state, tree, body);
@@ -24,6 +24,9 @@ pub(crate) fn serve(stages: &Stages, state: &mut ClientState, tree: &Tree, xid: 
     });
 }
 
+/// Checks the client's right to manage members, and returns the current leader and any refusal of
+/// the session's earlier request. If the request begins a hand-over, also asks for that hand-over,
+/// and reports no refusal.
 fn execute(
     stages: &Stages,
     state: &ClientState,

@@ -31,7 +31,7 @@ use crate::forward::{Requester, fence};
 use crate::prep::WriteRequest;
 use crate::stages::Stages;
 
-/// A session was resumed on a new connection, which is not served until [`take_over`].
+/// Says that a session was resumed on a new connection, which is not served until [`take_over`].
 #[must_use]
 pub(crate) struct Resumed {
     /// The session's previous connection.
@@ -125,8 +125,9 @@ fn warn_of_keeper_password(client: &Client, password: &[u8]) {
     }
 }
 
-/// Continues a handshake that waits. One that is overdue is refused, unless the member can serve it
-/// by now.
+/// Continues a handshake that waits. If the handshake must wait longer, registers `waker` with the
+/// gate and returns `Pending`. An overdue handshake waits no longer, and is refused unless the
+/// member can serve the client by now.
 pub(crate) fn poll_waiting(
     stages: &Stages,
     client: &Arc<Client>,
@@ -154,6 +155,8 @@ pub(crate) fn poll_waiting(
     Poll::Ready(())
 }
 
+/// Opens or resumes the session of a handshake that waits no longer, or closes the connection if
+/// this server cannot serve the client. The result is as for [`connect`].
 fn attempt(
     batch: &mut Batch<'_>,
     client: &Arc<Client>,
@@ -180,7 +183,8 @@ fn attempt(
     }
 }
 
-/// Whether the connection throttle lets the handshake pass.
+/// Asks the connection throttle to admit a handshake, for a new session if `is_new`. Returns false,
+/// and logs that, if the throttle refuses.
 fn try_pass_throttle(stages: &Stages, client: &Client, is_new: bool) -> bool {
     let context = &stages.context;
     let Some(throttle) = &stages.connections.limits.connection_throttle else {
@@ -243,6 +247,9 @@ struct Handshake<'a> {
 }
 
 impl Handshake<'_> {
+    /// Opens a new session: a local one on a member that has local sessions enabled, and otherwise
+    /// a global one. If a global session cannot be logged, because the server is read-only or the
+    /// disk is full, closes the connection.
     fn open(self, batch: &mut Batch<'_>) {
         let role = self.context.role();
         let prep = &batch.stages.prep;
@@ -285,6 +292,13 @@ impl Handshake<'_> {
         });
     }
 
+    /// Resumes the session that the client names. A learner asks the leader about any session that
+    /// is not local. In all other cases this server decides at once, and only then can the result
+    /// be `Some`.
+    ///
+    /// A wrong password gets the response for an expired session. The connection is closed without
+    /// a response if a read-only server is asked for a global session, or if the disk is too full
+    /// for the fence.
     fn resume(mut self, batch: &mut Batch<'_>, pending: &PendingHandshake) -> Option<Resumed> {
         let id = pending.session;
         let context = self.context;
@@ -312,6 +326,9 @@ impl Handshake<'_> {
         None
     }
 
+    /// Resumes a session without asking a leader: on a leader, a standalone or a read-only server,
+    /// or for a local session. If the session is unknown or has ended, the client is told that the
+    /// session has expired, with the two exceptions below.
     fn resume_here(mut self, batch: &Batch<'_>, id: SessionId) -> Option<Resumed> {
         let context = self.context;
         let sessions = &self.context.sessions;
@@ -349,6 +366,8 @@ impl Handshake<'_> {
         }
     }
 
+    /// Queues the entry that waits for the createSession transaction, or for the leader's
+    /// revalidation.
     fn wait_for_quorum(&mut self) {
         self.state.queue.push_back(Waiting::Connect(self.terms));
     }
@@ -368,9 +387,12 @@ impl Handshake<'_> {
     }
 }
 
-/// Handles the leader's response to a session revalidation. Returns the observer's link if an
-/// observer asked. Must not run concurrently with applying transactions, or a closeSession could
-/// miss the session's new connection.
+/// Handles the leader's response to the oldest revalidation of session `id`. A session that is
+/// alive is tracked and touched here. A client of this server then gets the response to its
+/// handshake. If an observer asked, returns the observer's link instead.
+///
+/// Must not run concurrently with applying transactions, or a closeSession could miss the session's
+/// new connection.
 pub(crate) fn on_revalidated(stages: &Stages, id: SessionId, is_valid: bool) -> Option<LinkId> {
     let context = &stages.context;
     let revalidation = stages.forwarder.take_revalidation(id)?;
@@ -456,8 +478,9 @@ fn finish_revalidation(
     Some(handshake.attach(session))
 }
 
-/// Closes the session's old connection and starts serving the new one. The caller must hold no
-/// lock.
+/// Closes the session's old connections to this server, and starts serving the new one. If the
+/// session needs a [`fence`], the new connection's requests wait behind that fence. The caller must
+/// hold no lock.
 pub(crate) fn take_over(stages: &Stages, client: &Arc<Client>, resumed: Resumed) {
     let mut before = resumed.before;
     while let Some(old) = before.and_then(|id| stages.connections.get(id)) {
@@ -494,7 +517,13 @@ fn lacks_space_for_fence(batch: &Batch<'_>, id: SessionId) -> bool {
         && batch.tree.session_timeout(id).is_some()
 }
 
-/// Submits the [`fence`] of a resumed session, if one is needed. Returns the request number.
+/// Submits the [`fence`] of a resumed session, if one is needed, and queues a touch for the other
+/// members. A fence is needed for a global session while fences are in use. A fence also makes the
+/// new connection wait for the writes that an earlier connection to this server has left
+/// outstanding.
+///
+/// Returns the fence's request number on a learner, 0 if the fence was prepared here, and `None` if
+/// there is no fence.
 fn submit_fence(
     batch: &mut Batch<'_>,
     client: &Arc<Client>,

@@ -58,6 +58,8 @@ pub(crate) fn authenticate(
     Ok(())
 }
 
+/// Handles an auth request, such as `addauth digest`: has the scheme's provider check the
+/// credentials, adds the resulting identities, and responds. Any failure closes the connection.
 fn add_auth(context: &Context, client: &Client, state: &mut ClientState, xid: i32, body: &[u8]) {
     let Ok(packet) = jute::from_slice::<AuthPacket<'_>>(body) else {
         return state.close_in_order();
@@ -91,7 +93,9 @@ fn add_auth(context: &Context, client: &Client, state: &mut ClientState, xid: i3
     }
 }
 
-/// Makes a job of one step of a SASL exchange.
+/// Runs a step of a SASL exchange that may block as a job on the SASL pool. The job takes the
+/// exchange's state along, and puts that state back when responding. The token is charged to the
+/// input budget meanwhile.
 fn submit_sasl(
     stages: &Stages,
     handler: &SaslHandler,
@@ -127,6 +131,10 @@ fn submit_sasl(
     state.queue.push_back(Waiting::Job { xid, _job });
 }
 
+/// Responds to one step of a SASL exchange: with the next challenge, or with the last token once
+/// the client has proved its identities, which are then added. After a failed login the connection
+/// is closed if the settings require that. Otherwise the client gets a null token, and goes on
+/// without those identities.
 fn respond_to_sasl(
     context: &Context,
     sasl: &SaslSettings,

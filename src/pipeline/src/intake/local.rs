@@ -26,6 +26,9 @@ pub(crate) enum NoUpgrade {
 }
 
 /// Upgrades a local session, ahead of the request, if the request needs a global session.
+///
+/// For example, before a local session creates an ephemeral, this function prepares or forwards a
+/// createSession with the same session id. The client gets no response to that createSession.
 #[cold]
 pub(crate) fn upgrade_for(
     batch: &mut Batch<'_>,

@@ -177,6 +177,9 @@ impl<'b> Intake<'_, 'b> {
         }
     }
 
+    /// Handles one frame: the connect request of a new connection, or else a request of the
+    /// session. `is_too_late` says that the request has waited too long at the throttle. After an
+    /// error the frame is not consumed, and is handled again in a later batch.
     #[inline]
     fn handle(&mut self, frame: &'b [u8], is_too_late: bool) -> Result<(), Blocked> {
         let router = &mut self.router;

@@ -26,8 +26,9 @@ pub(super) fn limit(context: &Context, client: &Client, beginning: &[u8]) -> usi
     }
 }
 
-/// Starts discarding a request, or closes its connection. `body` is the part of the request
-/// received so far.
+/// Rejects a request of `length` bytes, and logs why. A ClickHouse client gets an error response
+/// where that is safe, and `state.oversized` is then set so that the request is discarded on
+/// arrival. Otherwise the connection is closed. `body` is the part of the request received so far.
 #[cold]
 pub(super) fn reject(
     context: &Context,

@@ -29,12 +29,13 @@ use crate::stages::Stages;
 /// How often a connection's requests are resent while none of them completes.
 const RESENDS_MAX: u8 = 8;
 
-/// The same for the connection with the longest request. That one is the likely cause, and so fails
-/// first and alone.
+/// The lower limit on resends for the connection with the longest request. That request is the
+/// likely cause, and so fails first and alone.
 const LONGEST_RESENDS_MAX: u8 = 2;
 
-/// Resends now, or after a sync. Call once the new role has begun, with no lock held. Returns the
-/// number of undecided writes.
+/// Starts the resend of the suspended requests: at once, or after a sync if the leader may still
+/// commit earlier copies of the writes. Call once the new role has begun, with no lock held.
+/// Returns the number of undecided writes.
 pub(crate) fn start(stages: &Stages) -> u64 {
     let forwarder = &stages.forwarder;
     let writes_of = |client: &Arc<Client>| {
@@ -66,7 +67,8 @@ pub(crate) fn resend_all(stages: &Stages) {
     stages.finalize.audits.forget_suspended();
 }
 
-/// Closes the connections whose requests were resent too often.
+/// Closes the connections whose requests were resent too often. The connection with the longest
+/// request is allowed [`LONGEST_RESENDS_MAX`] resends, and all others [`RESENDS_MAX`].
 fn enforce_resend_limits(stages: &Stages) {
     let suspended = |client: Arc<Client>| {
         let session = client.open_session()?.id;
@@ -131,6 +133,9 @@ struct Resender<'a, 'b> {
 }
 
 impl Resender<'_, '_> {
+    /// Submits one request again, if the request is a write or a sync without a response from the
+    /// leader. A learner forwards the write under a new number, and a member that now leads
+    /// prepares the write. `body` is the write's buffered body.
     fn resend(&mut self, request: &mut Waiting, body: &[u8]) -> Option<()> {
         let Stages {
             context, finalize, ..
@@ -179,8 +184,9 @@ impl Resender<'_, '_> {
         Some(())
     }
 
-    /// Repeats what `Forwarder::prepare_resend` took back. Returns the error for creating an
-    /// ephemeral, if any.
+    /// Repeats what `Forwarder::prepare_resend` took back: marks the session as closing for a
+    /// closeSession, and upgrades a local session if the write needs that. The inner option is the
+    /// error for creating an ephemeral.
     fn update_session(&mut self, op: Write, body: &[u8]) -> Option<Option<ErrorCode>> {
         if op == Write::CloseSession {
             self.session.begin_closing();

@@ -79,8 +79,11 @@ impl<'a, 'b> Router<'a, 'b> {
         self.is_touched
     }
 
-    /// Handles one request of an established session. After an error the request has had no effect,
-    /// and must be retried.
+    /// Handles one request of an established session. Except for an auth or sasl request, first
+    /// checks the required login, the limit on large requests, and `is_too_late`, which says that
+    /// the request has waited too long at the throttle.
+    ///
+    /// After `Err` the request has had no effect, and must be retried.
     pub(crate) fn route(
         &mut self,
         header: RequestHeader,
@@ -118,6 +121,8 @@ impl<'a, 'b> Router<'a, 'b> {
         Ok(())
     }
 
+    /// Returns the route of a request, and notes the request in the connection's statistics. An
+    /// opcode of ClickHouse Keeper is refused unless the extensions are served.
     #[inline]
     fn classify(&mut self, RequestHeader { xid, op }: RequestHeader, body: &[u8]) -> Route {
         let route = if ops::keeper::covers(op) && !self.context.rules.extensions.are_served() {
@@ -135,6 +140,8 @@ impl<'a, 'b> Router<'a, 'b> {
         route
     }
 
+    /// Serves, queues, submits or rejects a request, depending on its route and this server's role.
+    /// Returns `Err` if the request must wait until the connection's queue is empty.
     #[inline]
     fn dispatch(&mut self, op: OpCode, route: Route, request: Incoming<'_>) -> Result<(), Blocked> {
         let role = self.context.role();
@@ -194,12 +201,14 @@ impl<'a, 'b> Router<'a, 'b> {
         self.context.rules.extensions.are_served() || self.batch.stages.forwarder.uses_fences()
     }
 
-    /// Whether the client has moved to another server.
+    /// Whether the client has moved to another server. A session that has no owner yet is claimed
+    /// for this server.
     fn has_moved(&self) -> bool {
         let session = self.state.session();
         session.is_some_and(|session| !session.claim_here())
     }
 
+    /// Serves a read at once, because the connection has no request outstanding.
     #[inline]
     fn read_now(&mut self, op: Read, request: &Incoming<'_>) {
         let ids = self.state.ids().clone();
@@ -261,8 +270,13 @@ impl<'a, 'b> Router<'a, 'b> {
         });
     }
 
-    /// Sends a write to prep or to the leader, unless this server can respond without a
-    /// transaction.
+    /// Sends a write to prep or to the leader, after upgrading a local session if the write needs
+    /// that.
+    ///
+    /// Some writes need no transaction, and get their response from this server: the close of a
+    /// local session, and a write that fails for a full disk, on a read-only server or in the eager
+    /// ACL check. A write is dropped if its local session has ended, and so is a second
+    /// closeSession.
     fn submit(&mut self, op: Write, request: Incoming<'_>) {
         let context = self.context;
         let Incoming { xid, body, .. } = &request;
@@ -309,7 +323,8 @@ impl<'a, 'b> Router<'a, 'b> {
         }
     }
 
-    /// With `enableEagerACLCheck`, a member rejects a write locally if the ACL forbids it.
+    /// Returns the error with which a member rejects a write locally, because `enableEagerACLCheck`
+    /// is set and the ACL forbids the write.
     fn eager_acl_error(&self, op: Write, body: &[u8]) -> Option<ErrorCode> {
         let context = self.context;
         if !context.settings.eager_acl_check || context.role() == PipelineRole::Standalone {
@@ -318,7 +333,10 @@ impl<'a, 'b> Router<'a, 'b> {
         ops::early_refusal(&self.batch.tree, &context.rules, self.state.ids(), op, body)
     }
 
-    /// On a learner: forwards a write to the leader.
+    /// On a learner: forwards a write to the leader, and queues the entry that waits for the
+    /// transaction. With seamless elections, the queue also keeps the body and the identities for a
+    /// resend. `ephemeral_error` is the error that the client must see if its session may not
+    /// create ephemerals.
     fn forward(&mut self, op: Write, request: Incoming<'_>, ephemeral_error: Option<ErrorCode>) {
         let context = self.context;
         let Incoming { xid, body, large } = request;
@@ -362,7 +380,10 @@ impl<'a, 'b> Router<'a, 'b> {
         });
     }
 
-    /// On a leader or a standalone server: makes a transaction of a write.
+    /// On a leader or a standalone server: makes a transaction of a write, and queues the entry
+    /// that waits for that transaction. If the session is closing or has moved, any write but
+    /// closeSession becomes an error transaction. A request that cannot be decoded is refused
+    /// without a transaction.
     fn prepare(&mut self, op: Write, request: Incoming<'_>, ephemeral_error: Option<ErrorCode>) {
         let Incoming { xid, body, large } = request;
         let Some(session) = self.state.session() else {
@@ -430,6 +451,7 @@ impl<'a, 'b> Router<'a, 'b> {
         }
     }
 
+    /// Responds with an error, and then closes the connection, both in request order.
     #[cold]
     fn close_with(&mut self, xid: i32, zxid: Zxid, err: ErrorCode) {
         self.state.respond_in_order(&header_frame(xid, zxid, err));
@@ -484,7 +506,8 @@ impl<'a, 'b> Router<'a, 'b> {
     }
 }
 
-/// Requests that a read-only server rejects. Such a server can still close its own local sessions.
+/// Whether a read-only server rejects this request. Such a server can still close its own local
+/// sessions.
 fn needs_leader(op: OpCode) -> bool {
     match op {
         OpCode::SYNC | OpCode::CHECK => true,

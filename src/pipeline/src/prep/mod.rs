@@ -137,8 +137,9 @@ impl PrepProcessor {
         Some(group)
     }
 
-    /// Called by finalize: the tree now contains everything up to `last`. `prepared` counts the
-    /// newly applied transactions that were prepared on this server.
+    /// Tells prep that the tree now contains everything up to `last`, so that prep drops those
+    /// outstanding changes. `prepared` counts the newly applied transactions that were prepared on
+    /// this server. Finalize calls this.
     pub(crate) fn on_applied(&self, last: Zxid, prepared: Totals) {
         if let Some(prep) = &mut self.queue.lock().prep {
             prep.on_applied(last, prepared);
@@ -180,7 +181,7 @@ pub(crate) struct Preparing<'a> {
 }
 
 impl Preparing<'_> {
-    /// `None` unless this server is leader or standalone.
+    /// The state that creates transactions. `None` unless this server is leader or standalone.
     pub(crate) fn prep(&mut self) -> Option<&mut Prep> {
         self.queue.prep.as_mut()
     }
@@ -189,8 +190,12 @@ impl Preparing<'_> {
         self.queue.prep.as_ref().map_or(0, Prep::waiting_bytes)
     }
 
-    /// Call after submitting: charges the new transactions to admission. Returns the flush that the
-    /// caller must schedule once it has released all locks.
+    /// Ends a batch in which `source` has submitted `txns` requests: charges the new transactions
+    /// to admission, and releases the prep lock. The batch's last transaction carries the admission
+    /// permit.
+    ///
+    /// Returns the flush that the caller must schedule once all other locks are released too. That
+    /// is an inline flush if one connection has been the only writer for a while.
     pub(crate) fn finish_batch(mut self, txns: usize, source: GroupSource) -> Wake {
         if txns == 0 {
             return Wake::Nobody;

@@ -31,6 +31,8 @@ pub enum JobLength {
     WholeTree,
 }
 
+/// Everything that waits for the log, guarded by the prep lock. The log writer takes the sealed
+/// items first, and then the open group.
 #[derive(Default)]
 pub(crate) struct Queue {
     /// `None` unless this server is leader or standalone.
@@ -44,6 +46,7 @@ pub(crate) struct Queue {
     /// True while the log writer handles an item, and so may block on the disk. Other threads must
     /// then propose prep's group.
     pub is_writer_busy: bool,
+    /// When prep's group was last taken.
     proposed_at: Option<Instant>,
     pub(super) single_writer: SingleWriterDetector,
     /// The sync thread exits once the queue is empty.
@@ -90,7 +93,9 @@ impl Queue {
         self.prep.as_ref().is_some_and(Prep::has_work)
     }
 
-    /// Whether prep's group must be proposed without waiting for the log writer.
+    /// Whether prep's group must be proposed without waiting for the log writer, which otherwise
+    /// proposes before each write. That is so if the log writer is busy, and either all earlier
+    /// proposals are applied or the last one is [`PROPOSAL_INTERVAL`] old.
     pub(crate) fn is_proposal_due(&self) -> bool {
         let Some(prep) = self.prep.as_ref().filter(|prep| prep.has_work()) else {
             return false;
@@ -100,7 +105,7 @@ impl Queue {
         self.is_writer_busy && (are_followers_idle || self.proposed_at.is_none_or(is_old))
     }
 
-    /// Takes prep's group, unless that is empty.
+    /// Takes prep's group, unless that is empty. `spare` supplies the next open group.
     pub(super) fn take_prepared(&mut self, spare: impl FnOnce() -> Group) -> Option<Group> {
         let prep = self.prep.as_mut().filter(|prep| !prep.group.is_empty())?;
         self.proposed_at = Some(Instant::now());
@@ -108,7 +113,8 @@ impl Queue {
         Some(std::mem::replace(&mut prep.group, spare()))
     }
 
-    /// Queues a copy of proposed transactions.
+    /// Queues a copy of proposed transactions. They join the open group of proposals, which is
+    /// sealed first if its size has reached `bytes_max` or [`GROUP_BYTES_MAX`].
     pub(crate) fn push_proposed(&mut self, group: &Group, bytes_max: usize) {
         if self.proposed.bytes.len() >= GROUP_BYTES_MAX.min(bytes_max) {
             self.seal();
@@ -140,6 +146,7 @@ impl Queue {
         self.prep.as_mut().and_then(Prep::take_epoch_end)
     }
 
+    /// The membership of the current `Prep`, or else the one that is kept for the next.
     pub(super) fn members(&mut self) -> Option<&mut Members> {
         match &mut self.prep {
             Some(prep) => prep.members.as_mut(),
@@ -156,6 +163,8 @@ pub(super) struct SingleWriterDetector {
 }
 
 impl SingleWriterDetector {
+    /// Counts a group that was taken from prep. Any other source than the same single connection
+    /// resets the count.
     pub(crate) fn record_group(&mut self, source: GroupSource) {
         let is_single = matches!(source, GroupSource::One(_));
         self.groups = if is_single && self.source == source {
@@ -166,6 +175,7 @@ impl SingleWriterDetector {
         self.source = source;
     }
 
+    /// Whether `source` is the one connection from which all recent groups came.
     pub(crate) fn is_only_writer(&self, source: GroupSource) -> bool {
         self.groups >= SINGLE_WRITER_GROUPS_MIN && self.source == source
     }

@@ -42,8 +42,11 @@ pub(crate) struct Prep {
 /// A write request to be prepared.
 pub(crate) struct WriteRequest<'a> {
     pub session: SessionId,
+    /// The error of the session check, such as `SESSION_EXPIRED` or `SESSION_MOVED`.
     pub session_error: Option<ErrorCode>,
+    /// The error with which the creation of an ephemeral znode fails, as for a local session.
     pub ephemeral_error: Option<ErrorCode>,
+    /// The cxid of the transaction: the client's xid, or the number of a forwarded request.
     pub cxid: i32,
     pub op: Write,
     pub body: &'a [u8],
@@ -72,7 +75,7 @@ impl WriteRequest<'_> {
 }
 
 impl Prep {
-    /// For a standalone server whose last zxid is `last`.
+    /// Creates the `Prep` of a standalone server whose last zxid is `last`.
     pub(super) fn standalone(last: Zxid) -> Prep {
         Prep {
             start: last,
@@ -86,7 +89,8 @@ impl Prep {
         self.pending.free_spare_buffers();
     }
 
-    /// For a leader at the start of its epoch.
+    /// Creates the `Prep` of a leader at the start of `epoch`. The zxid with the counter
+    /// `counter_end` is reserved, and ends the epoch.
     pub(super) fn of_epoch(epoch: Epoch, counter_end: u32, members: Option<Members>) -> Prep {
         Prep {
             members,
@@ -95,9 +99,12 @@ impl Prep {
         }
     }
 
-    /// The error, if any, with which local requests of a session fail. Must be checked under the
-    /// prep lock, because the session may expire or move to another server just before the request
-    /// is prepared.
+    /// Checks that a session may write through a connection to this server, and makes this server
+    /// the owner of a session that has none yet. Returns the error with which the request must
+    /// fail, if any.
+    ///
+    /// Call under the prep lock, because the session may expire or move to another server just
+    /// before the request is prepared.
     pub(crate) fn claim_session(&self, session: &Session) -> Option<ErrorCode> {
         if session.is_closing() {
             return Some(ErrorCode::SESSION_EXPIRED);
@@ -105,7 +112,12 @@ impl Prep {
         (!session.claim_here()).then_some(ErrorCode::SESSION_MOVED)
     }
 
-    /// Adds the request's transaction, which may be an error transaction, to the open group.
+    /// Assigns the next zxid to a request, validates the request, and adds the transaction to the
+    /// open group. A rejected write becomes an error transaction.
+    ///
+    /// Nothing is added in two cases. If the result is `Undecodable`, the caller must respond. If
+    /// the epoch's zxids have run out, the request is dropped although the result is `Txn`, and the
+    /// leader is going to step down.
     pub(crate) fn submit(
         &mut self,
         tree: &Tree,
@@ -205,10 +217,13 @@ impl Prep {
         self.outstanding
     }
 
+    /// Whether there is something to log or to propose: transactions, or the end of the epoch.
     pub(super) fn has_work(&self) -> bool {
         !self.group.is_empty() || self.is_epoch_exhausted
     }
 
+    /// Returns the epoch's reserved last zxid, if a request has been dropped for lack of zxids
+    /// since the last call.
     pub(super) fn take_epoch_end(&mut self) -> Option<Zxid> {
         let is_epoch_exhausted = std::mem::take(&mut self.is_epoch_exhausted);
         if is_epoch_exhausted { self.end } else { None }

@@ -65,7 +65,9 @@ impl Stages {
         }
     }
 
-    /// Suspends a connection's requests. Returns false if the connection cannot be held.
+    /// Suspends a connection's requests when the role `ended` is over. Returns false if the
+    /// connection cannot be held. A connection that is still in its handshake is held only if the
+    /// handshake can be attempted again in the next role.
     fn suspend(&self, ended: PipelineRole, client: &Client) -> bool {
         let mut state = client.state();
         if state.phase() != Phase::Connecting {
@@ -80,10 +82,13 @@ impl Stages {
         state.waiting_handshake().is_some()
     }
 
-    /// Closes the held connections that cannot go on in the new role.
+    /// Carries connections and sessions over into the new role. Call under the tree's write lock,
+    /// before a standalone server, a leader or a learner begins to serve.
     ///
-    /// Call under the tree's write lock, before a role that has a leader begins. Keeps the sessions
-    /// of the held connections, of the tree, and the local sessions.
+    /// First closes the held connections that cannot go on. Then restarts the session table with
+    /// the sessions of the remaining connections. With seamless elections, the table also keeps the
+    /// local sessions, and the global sessions that are open in the tree, so that this member still
+    /// knows when their clients were last heard.
     pub(crate) fn resume_held(&self, role: PipelineRole, tree: &Tree) {
         self.forwarder.set_joined_at(tree.last_zxid());
 
@@ -118,6 +123,10 @@ impl Stages {
         }
     }
 
+    /// Whether a held connection can go on in the new role: the server must serve clients, the
+    /// undecided writes must be safe to resend, the session must be alive, and the extensions that
+    /// the client uses must still be served. May also take back what undecided writes have done to
+    /// the session: see `Forwarder::prepare_resend`.
     fn can_resume(
         &self,
         client: &Client,
@@ -138,8 +147,9 @@ impl Stages {
         serves && can_resend && is_alive && is_supported
     }
 
-    /// Call once the new role has begun and the tree is unlocked. Lets the held requests run, and
-    /// reports the cost.
+    /// Lets the held connections continue: starts the resend, and wakes the connections that wait
+    /// at the gate. After an election, also reports the outage in the events, the metrics and the
+    /// log. Call once the new role has begun and the tree is unlocked.
     pub(crate) fn end_hold(&self) {
         let resent = resend::start(self);
         self.connections.gate.wake_all();
@@ -162,8 +172,8 @@ impl Stages {
         );
     }
 
-    /// Closes the connections that have been held for too long, and returns when the next one is
-    /// due.
+    /// Closes the connections that have been held for too long, so that their clients try another
+    /// member. Returns the time until the next one is due, or `None` if there is none.
     pub(crate) fn close_overdue_at(&self, now: SessionTime) -> Option<Duration> {
         if !self.connections.gate.may_hold(now) {
             return None;
@@ -192,11 +202,13 @@ impl Stages {
         (next != SessionTime::MAX).then(|| (next - now).max(CHECK_MIN))
     }
 
-    /// When a held connection is closed.
+    /// Returns when a held connection must be closed, given its session's `timeout`. That is
+    /// usually the gate's deadline.
     ///
-    /// The gate's deadline never comes if each lease has run out by the time it arrives. So a
-    /// connection is also closed once it has got nothing for three leases. The next handshake is
-    /// granted a timeout that suits the distance.
+    /// On a member that is far from the quorum, each lease may have run out by the time the renewal
+    /// arrives. The gate's deadline then keeps moving, although the client gets nothing. So this
+    /// function notes when a held connection is first seen without a lease, and allows three lease
+    /// lengths from then. The client's next handshake is granted a timeout that suits the distance.
     fn deadline(&self, client: &Client, timeout: Duration, now: SessionTime) -> SessionTime {
         let gate = &self.connections.gate;
         let deadline = gate.deadline(timeout);
@@ -209,7 +221,8 @@ impl Stages {
         since.map_or(deadline, |since| deadline.min(since + 3 * lease(timeout)))
     }
 
-    /// Closes the connections that have a session, because they would miss a watch event.
+    /// Closes all connections that have a session. Call when the tree changes without firing
+    /// watches, because their clients would miss an event.
     pub(crate) fn close_all_held(&self) {
         for client in self.connections.all() {
             if client.open_session().is_some() {

@@ -88,8 +88,9 @@ impl Stages {
         self.end_hold();
     }
 
-    /// Prepares the tree and the sessions for a role that serves. Each session gets a full timeout,
-    /// until a quorum has told the new leader which clients are silent.
+    /// Prepares the tree and the sessions for a role that serves, and whose transactions follow
+    /// zxid `at`. Each session gets a full timeout, until a quorum has told the new leader which
+    /// clients are silent.
     fn begin_term(&self, role: PipelineRole, tree: &mut Tree, at: Zxid) {
         tree.begin_epoch(at);
         self.resume_held(role, tree);

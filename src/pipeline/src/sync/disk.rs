@@ -11,6 +11,8 @@ const INLINE_US_MAX: u64 = 250;
 /// Cap on a single latency sample: one stall says nothing about the next writes.
 const SAMPLE_US_MAX: u64 = 2 * INLINE_US_MAX;
 
+/// The usual write latency of the log's disk, and the start of the current write.
+///
 /// Points in time count from the start of the pipeline, at a higher resolution than the session
 /// clock.
 #[derive(Default)]
@@ -24,6 +26,7 @@ pub(crate) struct DiskTimer {
 }
 
 impl DiskTimer {
+    /// Whether the disk is fast enough for an inline write.
     pub(super) fn is_fast(&self) -> bool {
         self.usual_us.load(Ordering::Relaxed) <= INLINE_US_MAX
     }

@@ -83,9 +83,9 @@ impl SyncProcessor {
         }
     }
 
-    /// The sync thread. Runs until [`SyncProcessor::stop`] is called and everything submitted
-    /// before that is done. After an error nothing may be acknowledged any more, and the process
-    /// must exit.
+    /// Runs the sync thread, and beside that a standalone server's apply thread. Gives the log back
+    /// once [`SyncProcessor::stop`] is called and everything submitted before that is done. After
+    /// an error nothing may be acknowledged any more, and the process must exit.
     pub(crate) fn run(&self, log: Log) -> Result<Log, StorageError> {
         *self.log.lock() = Some(log);
 
@@ -176,6 +176,8 @@ impl SyncProcessor {
 
 /// The log writer.
 impl SyncProcessor {
+    /// Handles one item of the queue after another. Returns when the stage has stopped, or with the
+    /// first error of any log writer, including an inline one.
     fn write_until_stopped(&self) -> Result<(), StorageError> {
         while self.await_work() {
             storage::release_thread_memory_if_asked(connection::free_spare_buffer);
@@ -188,8 +190,9 @@ impl SyncProcessor {
         Ok(())
     }
 
-    /// Waits for work, or for `IDLE_CHECK`. Returns `false` once the stage is stopping and no work
-    /// is left.
+    /// Waits for work, for the error of an inline write, or for `IDLE_CHECK`. If there is work, may
+    /// wait a little longer so that the group grows: for the configured flush delay, or on an
+    /// observer. Returns `false` once the stage is stopping and no work is left.
     fn await_work(&self) -> bool {
         let mut queue = self.prep.queue();
         queue.is_writer_busy = false;
@@ -254,7 +257,8 @@ impl SyncProcessor {
         self.context.settings.group_commit.flush_delay.is_none() && self.disk.is_fast()
     }
 
-    /// Writes on this thread, unless another thread is writing. Returns whether that succeeded.
+    /// Writes the next group on the calling thread. Returns false if the sync thread must be woken
+    /// instead: because the log is busy or unavailable, or to report that this write has failed.
     fn write_inline(&self) -> bool {
         let Some(mut log) = self.log.try_lock().filter(|log| log.is_some()) else {
             return false;
@@ -271,8 +275,11 @@ impl SyncProcessor {
         true
     }
 
-    /// Handles the next item of the queue. The log stays locked throughout, which keeps groups in
-    /// order. After an error the log is unavailable to all writers.
+    /// Writes the next group or runs the next job. If the queue is empty, the sync thread polls the
+    /// free disk space instead.
+    ///
+    /// The log stays locked throughout, which keeps groups in order. After an error the log is
+    /// taken out of `log`, so that no writer can use the log again.
     fn write_or_fail(&self, log: &mut Option<Log>) -> Result<(), StorageError> {
         let written = match (self.take_next(), log.as_mut()) {
             (Some(Sealed::Job(job, JobLength::Short)), Some(log)) => self.timed(|| job(log)).0,
@@ -317,6 +324,7 @@ impl SyncProcessor {
         })
     }
 
+    /// Makes a group durable, and passes the group to commit.
     fn write(&self, log: &mut Log, group: Group) -> Result<(), StorageError> {
         let after = log.last_zxid();
         self.append_group(log, &group)?;
@@ -354,7 +362,8 @@ impl SyncProcessor {
         Ok(())
     }
 
-    /// Blocks transactions from a leader until purging old log files has freed enough space.
+    /// Waits until purging old log files has freed `bytes` for a leader's transactions. Fails if
+    /// the space is still missing after [`SPACE_WAIT_MAX`].
     fn await_space(&self, log: &Log, bytes: usize) -> Result<(), StorageError> {
         let began = Instant::now();
         self.timed(|| {
@@ -366,7 +375,12 @@ impl SyncProcessor {
         log.handle().check_space(bytes)
     }
 
-    /// Runs disk I/O and publishes its start time, so that other threads can detect a stall.
+    /// Runs disk I/O, and returns the result and the duration. The start time is published
+    /// meanwhile, so that other threads can detect a stall.
+    ///
+    /// Afterwards a slow write is reported, each time by its own threshold: to the slow log, to
+    /// session expiry if the write was inline and so kept heartbeats unread, and as an outage. The
+    /// outage excludes the time for which the whole process was paused.
     fn timed<T>(&self, work: impl FnOnce() -> T) -> (T, Duration) {
         let began = Instant::now();
         self.disk.begin_write(began - self.context.started_at());

@@ -20,9 +20,14 @@ use crate::group::Group;
 /// Transactions taken from prep for one proposal. A server that no longer leads drops them.
 pub struct Proposal(Group);
 
-/// The driver takes and appends under one lock, which keeps the proposals in order.
+/// Proposals. The quorum peer takes and appends them under one lock, which keeps them in order.
 impl SyncProcessor {
-    /// Takes what prep has for the quorum, unless the backlog is full.
+    /// Takes prep's group, as transactions to send to the followers and as a [`Proposal`] for this
+    /// leader's own log. Returns `None` if nothing is prepared, if the backlog is full outside a
+    /// hand-over, or if the sync thread may exit without writing the group.
+    ///
+    /// Once the epoch's zxids have run out and all groups are taken, returns one empty transaction
+    /// with the epoch's reserved last zxid.
     pub(crate) fn take_proposal(&self) -> Option<(Vec<Txn>, Proposal)> {
         // A hand-over needs prep's last transactions.
         if self.is_backlog_full() && !self.prep.is_paused() {
@@ -67,6 +72,8 @@ impl SyncProcessor {
         self.has_work.notify_one();
     }
 
+    /// Adds a proposed group to the backlog. The log writer gets a copy, and commit gets the group
+    /// itself, with the completions.
     fn enqueue(&self, group: Group) {
         self.backlog_bytes
             .fetch_add(group.memory_bytes(), Ordering::Relaxed);
