@@ -186,6 +186,15 @@ base::named_enum! {
     }
 }
 
+/// What a failure of RocksDB suggests about the state's files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StateFault {
+    /// Files seem to be corrupt or missing.
+    Corruption,
+    /// Nothing shows that a file is damaged.
+    Other,
+}
+
 impl StorageError {
     /// The process exit code for this error, matching Java's `ExitCode`.
     pub fn exit_code(&self) -> i32 {
@@ -271,9 +280,14 @@ impl StorageError {
     }
 
     /// Classifies an error from the state by its message, because RocksDB does not expose errno.
-    pub(crate) fn of_state(doing: &'static str, place: &Path, corrupt: bool, why: String) -> Self {
+    pub(crate) fn of_state(
+        doing: &'static str,
+        place: &Path,
+        fault: StateFault,
+        why: String,
+    ) -> Self {
         let place = place.to_path_buf();
-        if corrupt && !NOT_DAMAGE.iter().any(|cause| why.contains(cause)) {
+        if fault == StateFault::Corruption && !NOT_DAMAGE.iter().any(|cause| why.contains(cause)) {
             return Self::damaged("the state", &place, why);
         }
         if why.contains("No space left") || why.contains("Disk quota exceeded") {
@@ -375,7 +389,7 @@ mod tests {
         }
         for (text, is_fatal) in [("Input/output error", true), ("Permission denied", false)] {
             let why = format!("IO error: While fsync: {}: {text}", place.display());
-            let error = StorageError::of_state("syncing", place, false, why);
+            let error = StorageError::of_state("syncing", place, StateFault::Other, why);
             assert_eq!(error.is_fatal(), is_fatal, "{error}");
         }
     }

@@ -2,7 +2,7 @@
 //! if startup needs the space.
 //!
 //! A failed append stops the server, so writes are rejected long before the disk is full.
-//! `DiskBudget::left` reports how many more bytes of transactions fit, after subtracting the space
+//! `DiskBudget::headroom` reports how many more bytes of transactions fit, after subtracting the space
 //! that the next snapshot needs. The ballast file covers the case where something else fills the
 //! disk.
 //!
@@ -21,13 +21,13 @@ const MIB: u64 = 1 << 20;
 const DISK_PART: u64 = 64;
 const UNIT_BYTES_MAX: u64 = 16 * MIB;
 /// Space that transactions may never use: for the zeros ahead of the log, and for small files.
-const KEPT_UNITS: u64 = 1;
+const MARGIN_UNITS: u64 = 1;
 /// Additional space that is reserved for requests that free space, and for the sessions that send
 /// them.
 const RESERVED_UNITS: u64 = 4;
 const BALLAST_UNITS: u64 = 4;
 /// An empty marker file that tells later startups that the log ran out of space.
-const OUTGROWN: &str = "outgrown";
+const OUT_OF_SPACE_MARKER: &str = "outgrown";
 /// The bytes of disk space that one byte of a transaction needs. A new znode takes space in the
 /// log, in the next snapshot and in the state.
 const TIMES_WRITTEN: i64 = 3;
@@ -101,15 +101,15 @@ impl DiskBudget {
 
     /// Records for the next startup that the log ran out of space.
     pub(crate) fn mark_out_of_space(&self) {
-        if let Err(e) = File::create(self.own.join(OUTGROWN)) {
+        if let Err(e) = File::create(self.own.join(OUT_OF_SPACE_MARKER)) {
             tracing::warn!("cannot record the full disk for the next startup: {e}");
         }
     }
 
     /// Whether the log ran out of space. If so, also deletes the ballast, because nothing else can
     /// free space.
-    pub(crate) fn ran_out_of_space(&self) -> bool {
-        let was = self.own.join(OUTGROWN).exists();
+    pub(crate) fn free_ballast_if_out_of_space(&self) -> bool {
+        let was = self.own.join(OUT_OF_SPACE_MARKER).exists();
         if was {
             let _ = fs::remove_file(self.ballast());
         }
@@ -119,8 +119,8 @@ impl DiskBudget {
     /// Clears the out-of-space marker if the log can grow again beside a new ballast. Otherwise the
     /// ballast's space stays free for a snapshot, which fits once the tree has shrunk.
     pub(crate) fn fall_back_to_log(&self) {
-        if self.covers_own() && self.own.join(OUTGROWN).exists() {
-            if !self.has_space_for(self.ballast_bytes() + self.kept()) {
+        if self.covers_own() && self.own.join(OUT_OF_SPACE_MARKER).exists() {
+            if !self.has_space_for(self.ballast_bytes() + self.margin_bytes()) {
                 return;
             }
             self.create_ballast();
@@ -131,14 +131,14 @@ impl DiskBudget {
     /// Clears the out-of-space marker. Call when a snapshot or the log has used the ballast's
     /// space, which merely opening the stores does not.
     pub(crate) fn clear_out_of_space(&self) {
-        let _ = fs::remove_file(self.own.join(OUTGROWN));
+        let _ = fs::remove_file(self.own.join(OUT_OF_SPACE_MARKER));
     }
 
     /// Deletes the ballast if a start needs the space, for small files and for `bytes` more.
     pub(crate) fn free_space_for_start(&self, bytes: u64) {
         let path = self.ballast();
         let free = free_bytes(&self.dir).unwrap_or(u64::MAX);
-        if free >= 2 * self.kept() + bytes || !path.exists() {
+        if free >= 2 * self.margin_bytes() + bytes || !path.exists() {
             return;
         }
 
@@ -160,7 +160,7 @@ impl DiskBudget {
             return;
         }
 
-        let has_space = self.left(snapshot_bytes).spare_bytes() >= 2 * len;
+        let has_space = self.headroom(snapshot_bytes).spare_bytes() >= 2 * len;
         if has_space {
             self.create_ballast();
         }
@@ -179,11 +179,11 @@ impl DiskBudget {
 
     /// Computes the headroom, given the size of the next snapshot on this disk. Takes about a
     /// microsecond.
-    pub(crate) fn left(&self, snapshot_bytes: u64) -> Headroom {
+    pub(crate) fn headroom(&self, snapshot_bytes: u64) -> Headroom {
         let free = free_bytes(&self.dir).unwrap_or(i64::MAX as u64) as i64;
         let reserved = RESERVED_UNITS * self.unit_bytes() + snapshot_bytes;
         Headroom {
-            bytes: free.saturating_sub_unsigned(self.kept()) / TIMES_WRITTEN,
+            bytes: free.saturating_sub_unsigned(self.margin_bytes()) / TIMES_WRITTEN,
             reserved: reserved as i64 / TIMES_WRITTEN,
             for_snapshot: snapshot_bytes as i64 / TIMES_WRITTEN,
         }
@@ -191,16 +191,16 @@ impl DiskBudget {
 
     /// Whether `bytes` can be written without using space that the log needs.
     pub(crate) fn has_space_for(&self, bytes: u64) -> bool {
-        free_bytes(&self.dir).is_none_or(|free| free >= bytes + self.kept())
+        free_bytes(&self.dir).is_none_or(|free| free >= bytes + self.margin_bytes())
     }
 
     /// Whether the server can start again after appending `bytes`.
-    pub(crate) fn is_startable(&self, bytes: u64) -> bool {
-        free_bytes(&self.dir).is_none_or(|free| free >= 2 * bytes + self.kept() / 2)
+    pub(crate) fn can_restart_after(&self, bytes: u64) -> bool {
+        free_bytes(&self.dir).is_none_or(|free| free >= 2 * bytes + self.margin_bytes() / 2)
     }
 
-    fn kept(&self) -> u64 {
-        KEPT_UNITS * self.unit_bytes()
+    fn margin_bytes(&self) -> u64 {
+        MARGIN_UNITS * self.unit_bytes()
     }
 
     fn ballast_bytes(&self) -> u64 {
@@ -282,8 +282,8 @@ mod tests {
     #[test]
     fn disk_of_unknown_size_is_not_full() {
         let budget = DiskBudget::of(Path::new("/proc"));
-        assert!(budget.left(1 << 30).spare_bytes() > 1 << 40);
-        assert!(budget.is_startable(1 << 40) && budget.has_space_for(1 << 40));
+        assert!(budget.headroom(1 << 30).spare_bytes() > 1 << 40);
+        assert!(budget.can_restart_after(1 << 40) && budget.has_space_for(1 << 40));
         assert_eq!(budget.unit_bytes(), 16 * MIB);
     }
 
@@ -295,7 +295,7 @@ mod tests {
                 ..DiskBudget::of(Path::new(""))
             }
             .unit_bytes();
-            let units = KEPT_UNITS + RESERVED_UNITS + BALLAST_UNITS;
+            let units = MARGIN_UNITS + RESERVED_UNITS + BALLAST_UNITS;
             assert!(units * unit < total_bytes / 4, "{total_bytes}");
         }
     }

@@ -129,7 +129,7 @@ pub fn make_copy(
         Reason::WithoutLog => supersedes(config, &data_copy)?,
         _ => false,
     };
-    make_way(reason, replaces, [&data_copy, &log_copy]).map_err(failed)?;
+    rotate_previous_copy(reason, replaces, [&data_copy, &log_copy]).map_err(failed)?;
 
     // The disk budget cannot purge a copy, so intact files are kept without the history before the
     // newest snapshot.
@@ -311,7 +311,7 @@ fn dir_for_log(log_dir: &Path, file: &Path) -> PathBuf {
 
 /// Frees the names for a new copy, by renaming or removing the previous copy. A half that a crash
 /// has left without its number gets the number of the other half.
-fn make_way(reason: Reason, replaces: bool, dirs: [&Path; 2]) -> io::Result<()> {
+fn rotate_previous_copy(reason: Reason, replaces: bool, dirs: [&Path; 2]) -> io::Result<()> {
     let numbered = |dir: &Path, number| dir.with_file_name(format!("{}-{number}", reason.name()));
     let mut number = 1;
     while dirs

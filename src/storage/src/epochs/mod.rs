@@ -180,7 +180,7 @@ impl Epochs {
     /// Updates the record after Java has used the files. A member that Java has synchronised has
     /// its whole history, and so keeps its vote. Its identity is tentative, as after any time under
     /// a Java leader.
-    pub(crate) fn take_over(&mut self, last: Zxid) -> Result<(), StorageError> {
+    pub(crate) fn take_over_from_java(&mut self, last: Zxid) -> Result<(), StorageError> {
         if self.committed() > Some(last) {
             self.forget_marks()?;
         }

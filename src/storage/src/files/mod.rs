@@ -157,7 +157,7 @@ impl Files {
         // The log is durable before the snapshot has its name. Otherwise a power failure could take
         // transactions that a start must replay to make the fuzzy snapshot consistent.
         self.0.log.sync()?;
-        self.change(generation, |newest| {
+        self.change_in_generation(generation, |newest| {
             staged.publish(zxid)?;
             *newest = Some(zxid);
             Ok(())
@@ -180,7 +180,7 @@ impl Files {
             .filter_map(|path| Some((reclaim::open(path)?, path)));
         let open = Vec::from_iter(large.take(reclaim::FILES_MAX));
 
-        self.change(generation, |_| {
+        self.change_in_generation(generation, |_| {
             // The log forgets the files first, so that a reader does not report their deletion as
             // damage.
             log.forget(oldest_kept);
@@ -241,7 +241,7 @@ impl Files {
             is_broken &= zxid != last || java::has_broken_seal(&path, &goes_on)?;
         }
         if is_broken {
-            self.change(generation, |newest| {
+            self.change_in_generation(generation, |newest| {
                 *newest = None;
                 Ok(())
             })?;
@@ -255,7 +255,7 @@ impl Files {
                 _ => Ok(None),
             })?;
             let Some((_, entry)) = next else {
-                self.change(generation, |_| {
+                self.change_in_generation(generation, |_| {
                     log.note_unreadable(last.next());
                     Ok(())
                 })?;
@@ -271,7 +271,7 @@ impl Files {
     /// fail, so the file goes into the quarantine.
     pub fn give_up(&self, lost: &LostFile, generation: u64) -> Result<(), StorageError> {
         let SharedFiles { config, log, .. } = &*self.0;
-        self.change(generation, |_| {
+        self.change_in_generation(generation, |_| {
             log.forget_lost(lost);
             if !lost.path.is_file() {
                 return Ok(());
@@ -289,7 +289,7 @@ impl Files {
     }
 
     /// Runs a step that changes files, unless the log was truncated or replaced since `generation`.
-    fn change(
+    fn change_in_generation(
         &self,
         generation: u64,
         step: impl FnOnce(&mut Option<Zxid>) -> Result<(), StorageError>,
@@ -324,7 +324,7 @@ impl Files {
     /// How much can be written to dataDir before writes are rejected.
     pub fn spare_bytes(&self) -> u64 {
         let reserved = self.0.reserved_bytes.load(Ordering::Relaxed);
-        self.data_disk().left(reserved).spare_bytes()
+        self.data_disk().headroom(reserved).spare_bytes()
     }
 
     /// Whether the files that the snapshot `newest` does not need take more space than is spare.

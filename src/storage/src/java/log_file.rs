@@ -182,7 +182,7 @@ impl LogFile {
         let offset = self.offset;
         let len = self.head()?.map_or(0, |(_, len)| len);
         let extent = ENTRY_HEAD_BYTES + len + 1;
-        let is_alone = self.is_zero_from(offset + extent as u64 - 1)?;
+        let only_zeros_follow = self.is_zero_from(offset + extent as u64 - 1)?;
 
         let skew = offset as usize % SECTOR_BYTES;
         let sectors = self.read(
@@ -191,13 +191,13 @@ impl LogFile {
         )?;
         let (first, others) = sectors.split_at(sectors.len().min(SECTOR_BYTES - skew));
 
-        Ok(match (is_zero(sectors), is_alone) {
+        Ok(match (is_zero(sectors), only_zeros_follow) {
             _ if sectors.is_empty() => Tail::Cut,
             (true, true) => Tail::Zeros,
             // Damage would begin with a sector, or seem to begin with the four zeros at the start
             // of every entry.
             (true, false) if skew > 0 && first.len() > 4 => Tail::Interrupted,
-            _ if ends_earlier(sectors) => Tail::Corrupt,
+            _ if has_corrupt_length(sectors) => Tail::Corrupt,
             (false, true) if hides_an_entry(sectors, last) => Tail::Torn,
             (false, true) => Tail::Interrupted,
             _ if is_zero(first) || others.chunks(SECTOR_BYTES).any(is_zero) => Tail::Torn,
@@ -257,7 +257,7 @@ pub(crate) fn is_zero(bytes: &[u8]) -> bool {
 
 /// Whether a prefix of a seemingly torn entry matches the checksum. If so, the length field is
 /// corrupt and hides the following entries.
-fn ends_earlier(torn: &[u8]) -> bool {
+fn has_corrupt_length(torn: &[u8]) -> bool {
     let Some((head, bytes)) = torn.split_at_checked(ENTRY_HEAD_BYTES) else {
         return false;
     };

@@ -10,7 +10,7 @@ impl LogHandle {
     /// How much may still be appended before the disk is full.
     pub fn left(&self) -> Headroom {
         let snapshot_bytes = self.shared.snapshot_bytes.load(Ordering::Relaxed);
-        self.shared.budget.left(snapshot_bytes)
+        self.shared.budget.headroom(snapshot_bytes)
     }
 
     /// How much may still be appended before the disk of dataDir is full, if that is a different
@@ -21,7 +21,7 @@ impl LogHandle {
 
     /// Whether appending `bytes` leaves enough space to restart.
     pub fn has_space(&self, bytes: usize) -> bool {
-        self.shared.budget.is_startable(bytes as u64)
+        self.shared.budget.can_restart_after(bytes as u64)
     }
 
     /// Fails if appending `bytes` would use the space needed to restart. An ensemble member cannot
@@ -44,7 +44,7 @@ impl LogHandle {
 
     /// Reserves space for a snapshot, on the log's disk or on `other_disk`.
     pub(crate) fn reserve(&self, snapshot_bytes: u64, other_disk: Option<&DiskBudget>) {
-        match other_disk.map(|budget| budget.left(snapshot_bytes)) {
+        match other_disk.map(|budget| budget.headroom(snapshot_bytes)) {
             None => self
                 .shared
                 .snapshot_bytes

@@ -132,7 +132,7 @@ impl SegmentTable {
         let Some(scanned) = self.segments.first_mut() else {
             return Ok(());
         };
-        let Some((predecessor, whole)) = unscanned(&scanned.path, scanned.first, config) else {
+        let Some((predecessor, whole)) = peek_segment(&scanned.path, scanned.first, config) else {
             return Ok(());
         };
 
@@ -146,7 +146,7 @@ impl SegmentTable {
             if may_be_installed(self.base) {
                 break;
             }
-            let Some((predecessor, segment)) = unscanned(path, self.base, config) else {
+            let Some((predecessor, segment)) = peek_segment(path, self.base, config) else {
                 break;
             };
             self.base = predecessor;
@@ -157,7 +157,7 @@ impl SegmentTable {
 }
 
 /// The predecessor and the segment of a file of ours that is expected to end with `last`.
-fn unscanned(path: &Path, last: Zxid, config: &StorageConfig) -> Option<(Zxid, Segment)> {
+fn peek_segment(path: &Path, last: Zxid, config: &StorageConfig) -> Option<(Zxid, Segment)> {
     let mut file = LogFile::open(path, config.limits.field_bytes_max).ok()?;
     let predecessor = file.predecessor?;
     let first = file.next().ok()??;

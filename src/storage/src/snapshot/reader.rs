@@ -71,7 +71,7 @@ pub struct SnapshotReader {
     tree: Tree,
     /// Maps Java's ACL keys to this tree's ACL ids.
     keys: HashMap<i64, u32, RandomState>,
-    numbers: HashMap<AclList, u32, RandomState>,
+    acl_ids: HashMap<AclList, u32, RandomState>,
     /// The buffered start of an incomplete item.
     carry: Vec<u8>,
     /// The offset of the next item.
@@ -95,15 +95,15 @@ impl SnapshotReader {
     }
 
     fn new(tree: Tree, limits: SnapshotLimits, stage: Stage) -> SnapshotReader {
-        let mut numbers = HashMap::default();
-        numbers.insert(tree.open_acl(), acl::OPEN);
+        let mut acl_ids = HashMap::default();
+        acl_ids.insert(tree.open_acl(), acl::OPEN);
         SnapshotReader {
             stage,
             is_file: stage == Stage::Header,
             limits,
             tree,
             keys: HashMap::default(),
-            numbers,
+            acl_ids,
             carry: Vec::new(),
             offset: 0,
             sum: simd_adler32::Adler32::new(),
@@ -232,7 +232,7 @@ impl SnapshotReader {
                 }
                 Stage::SessionCount
             }
-            Stage::SessionCount => Stage::Sessions(self.count(rest)?),
+            Stage::SessionCount => Stage::Sessions(self.read_count(rest)?),
             Stage::Sessions(0) => Stage::AclCount,
             Stage::Sessions(left) => {
                 let session: SessionRecord = self.read(rest)?;
@@ -240,12 +240,12 @@ impl SnapshotReader {
                     .restore_session(session.id, millis(session.timeout_ms));
                 Stage::Sessions(left - 1)
             }
-            Stage::AclCount => Stage::Acls(self.count(rest)?),
+            Stage::AclCount => Stage::Acls(self.read_count(rest)?),
             Stage::Acls(0) => Stage::Nodes,
             Stage::Acls(left) => {
                 let record: AclRecord<'_> = self.read(rest)?;
                 let list = record.list.unwrap_or_default();
-                let number = self.number_of(list.iter().map(acl::from_wire).collect());
+                let number = self.intern_acl(list.iter().map(acl::from_wire).collect());
                 self.keys.insert(record.key, number);
                 Stage::Acls(left - 1)
             }
@@ -256,7 +256,7 @@ impl SnapshotReader {
                 };
                 if path != END {
                     let node: NodeRecord<'_> = self.read(rest)?;
-                    self.node(path, &node)?;
+                    self.add_node(path, &node)?;
                     Stage::Nodes
                 } else if !self.has_root {
                     return Err(ItemError::Wrong(
@@ -280,7 +280,7 @@ impl SnapshotReader {
         Ok(())
     }
 
-    fn node(&mut self, path: &str, node: &NodeRecord<'_>) -> Result<(), ItemError> {
+    fn add_node(&mut self, path: &str, node: &NodeRecord<'_>) -> Result<(), ItemError> {
         let is_root = path.is_empty();
         if self.has_root && self.tree.find(path).is_some() {
             return Err(ItemError::Wrong(format!("{path:?} a second time")));
@@ -302,7 +302,7 @@ impl SnapshotReader {
             Some(number) => *number,
             // A fuzzy snapshot may reference an ACL created after the ACL table was written. The
             // transaction that set the ACL follows. Until then the node denies everybody.
-            None => self.number_of(missing_acls::stand_in()),
+            None => self.intern_acl(missing_acls::stand_in()),
         };
 
         let stored = StoredNode {
@@ -317,13 +317,13 @@ impl SnapshotReader {
     }
 
     /// Interns an ACL: each distinct ACL gets one id, however many keys it has in the snapshot.
-    fn number_of(&mut self, list: AclList) -> u32 {
-        if let Some(number) = self.numbers.get(&list) {
+    fn intern_acl(&mut self, list: AclList) -> u32 {
+        if let Some(number) = self.acl_ids.get(&list) {
             return *number;
         }
-        let number = self.numbers.len() as u32;
+        let number = self.acl_ids.len() as u32;
         self.tree.restore_acl(number, list.clone());
-        self.numbers.insert(list, number);
+        self.acl_ids.insert(list, number);
         number
     }
 
@@ -341,7 +341,7 @@ impl SnapshotReader {
         }
 
         if !rest.is_empty() {
-            let last: Zxid = self.part(&mut rest)?;
+            let last: Zxid = self.take_tail_part(&mut rest)?;
             self.tree.extend_fuzzy_range(last);
             self.take_seal(&mut rest)?;
             self.last = Some(last);
@@ -358,12 +358,12 @@ impl SnapshotReader {
         let (_, version): (i64, i32) = jute::from_slice(rest).unwrap_or_default();
         if version < digest::VERSION {
             // Older digest versions are computed differently, so skip them.
-            let _: (i64, i32) = self.part(rest)?;
-            let _: Text<'_> = self.part(rest)?;
+            let _: (i64, i32) = self.take_tail_part(rest)?;
+            let _: Text<'_> = self.take_tail_part(rest)?;
             return Ok(());
         }
 
-        let record: DigestRecord = self.part(rest)?;
+        let record: DigestRecord = self.take_tail_part(rest)?;
         if record.version == digest::VERSION && record.zxid != Zxid::ZERO {
             self.digest = Some((record.zxid, record.digest as u64));
             self.tree.extend_fuzzy_range(record.zxid);
@@ -374,7 +374,7 @@ impl SnapshotReader {
     fn take_seal(&mut self, rest: &mut &[u8]) -> Result<(), SnapshotError> {
         let sum = i64::from(self.sum.finish());
         let before = self.offset;
-        let seal: Seal<'_> = self.part(rest)?;
+        let seal: Seal<'_> = self.take_tail_part(rest)?;
 
         if seal.sum != sum || seal.end != END {
             self.offset = before;
@@ -386,7 +386,10 @@ impl SnapshotReader {
         Ok(())
     }
 
-    fn part<'a, T: Deserialize<'a>>(&mut self, rest: &mut &'a [u8]) -> Result<T, SnapshotError> {
+    fn take_tail_part<'a, T: Deserialize<'a>>(
+        &mut self,
+        rest: &mut &'a [u8],
+    ) -> Result<T, SnapshotError> {
         let before = *rest;
         let part = jute::read(rest).map_err(|e| self.error(e.to_string()))?;
         let bytes = &before[..before.len() - rest.len()];
@@ -402,7 +405,7 @@ impl SnapshotReader {
         })
     }
 
-    fn count(&self, rest: &mut &[u8]) -> Result<u32, ItemError> {
+    fn read_count(&self, rest: &mut &[u8]) -> Result<u32, ItemError> {
         let count: i32 = self.read(rest)?;
         u32::try_from(count).map_err(|_| ItemError::Wrong(count.to_string()))
     }

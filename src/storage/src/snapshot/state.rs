@@ -45,7 +45,7 @@ impl<W: Write> StateWriter<W> {
         self.nodes
     }
 
-    fn begin(&mut self) {
+    fn put_header_and_tables(&mut self) {
         put(&mut self.piece, &FILE_HEADER);
         put(&mut self.piece, &std::mem::take(&mut self.sessions));
         put(&mut self.piece, &(self.acls.len() as i32));
@@ -102,7 +102,7 @@ impl<W: Write> StateVisitor for StateWriter<W> {
 
     fn node(&mut self, path: &str, node: StoredNode<'_>) -> Result<(), RecordError> {
         if self.nodes == 0 {
-            self.begin();
+            self.put_header_and_tables();
         }
         self.nodes += 1;
 

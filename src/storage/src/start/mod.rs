@@ -108,7 +108,7 @@ pub fn open_locked(
     let mut opened = Opened {
         replayed: view.log.txns_after(marker) - view.log.txns_after(tree.applied_zxid()),
         took: began.elapsed(),
-        ran_out_of_space: view.log.budget().ran_out_of_space(),
+        ran_out_of_space: view.log.budget().free_ballast_if_out_of_space(),
         rolled_back_from: view.rolled_back_from,
         newer_state: view.newer_state,
         may_have_cut_writes: view.may_cut_writes(),
@@ -279,10 +279,10 @@ fn update_record(view: &mut View) -> Result<(), StorageError> {
         })?;
     }
 
-    // The commit mark belongs to other files. It is removed before `take_over` erases the sign that
+    // The commit mark belongs to other files. It is removed before `take_over_from_java` erases the sign that
     // Java has run.
     if view.has_unknown_snapshot || view.epochs.has_java_run() {
         view.epochs.forget_committed()?;
     }
-    view.epochs.take_over(last)
+    view.epochs.take_over_from_java(last)
 }

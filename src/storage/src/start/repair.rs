@@ -58,15 +58,16 @@ impl HistoryWithoutLog {
 /// can get the data from another voter.
 pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
     crate::open(config).or_else(|error| {
-        let without_log = is_expected(config, &error).then(|| HistoryWithoutLog::read(config));
+        let without_log =
+            is_expected_missing_log(config, &error).then(|| HistoryWithoutLog::read(config));
         let text = repairable(config, error)?;
         hooks::reached("self-repair");
         let without_log = without_log.transpose()?;
-        open_beside(config, Arc::default(), Damage { text, without_log })
+        open_interim_stores(config, Arc::default(), Damage { text, without_log })
     })
 }
 
-fn is_expected(config: &StorageConfig, error: &StorageError) -> bool {
+fn is_expected_missing_log(config: &StorageConfig, error: &StorageError) -> bool {
     config.expects_missing_log && matches!(error, StorageError::LogMissing { .. })
 }
 
@@ -77,7 +78,7 @@ pub fn repairable(config: &StorageConfig, error: StorageError) -> Result<String,
     // Deleting `version-2` is how operators reset a member.
     let is_reset = !layout::has_files(config);
     let may_repair = is_reset || epochs::was_member(&dir);
-    let is_limited = !is_reset && !is_expected(config, &error);
+    let is_limited = !is_reset && !is_expected_missing_log(config, &error);
     let damage = match error.damage() {
         Some(damage) if may_repair => damage,
         _ => return Err(error),
@@ -106,10 +107,10 @@ pub fn open_interim(
         text,
         without_log: None,
     };
-    open_beside(config, locks, damage)
+    open_interim_stores(config, locks, damage)
 }
 
-fn open_beside(
+fn open_interim_stores(
     config: &StorageConfig,
     locks: Arc<Locks>,
     damage: Damage,

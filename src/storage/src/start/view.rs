@@ -303,7 +303,7 @@ impl View {
             return true;
         };
 
-        DiskBudget::of(dir).left(snapshot_bytes).spare_bytes() > bytes
+        DiskBudget::of(dir).headroom(snapshot_bytes).spare_bytes() > bytes
     }
 
     /// See [`data_identity`].

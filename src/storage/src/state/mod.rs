@@ -42,7 +42,7 @@ use rocksdb::{DB, ErrorKind, IngestExternalFileOptions, Options, SstFileWriter, 
 use crate::disk::file_system::FileSystem;
 use crate::disk::layout::Directory;
 use crate::disk::mark;
-use crate::error::unless_damaged;
+use crate::error::{StateFault, unless_damaged};
 use crate::files::pace::{PacedFile, STEP_BYTES, Urgency};
 use crate::{
     Files, LogHandle, PROGRESS_INTERVAL, StateVisitor, StorageConfig, StorageError, java, os,
@@ -267,7 +267,7 @@ impl StateStore {
     /// RocksDB only counts these errors, so nothing shows that a file is damaged.
     fn compaction_error(&self) -> StorageError {
         let why = "a compaction has failed".to_owned();
-        StorageError::of_state("compacting", &self.dir, false, why)
+        StorageError::of_state("compacting", &self.dir, StateFault::Other, why)
     }
 
     /// How compaction has fared since the last call. `None` if no compaction is known to have
@@ -670,5 +670,10 @@ fn damaged(place: &Path, why: &str) -> StorageError {
 
 fn failed(doing: &'static str, dir: &Path, error: &rocksdb::Error) -> StorageError {
     let corrupt = error.kind() != ErrorKind::IOError || error.as_ref().contains("No such file");
-    StorageError::of_state(doing, dir, corrupt, error.to_string())
+    let fault = if corrupt {
+        StateFault::Corruption
+    } else {
+        StateFault::Other
+    };
+    StorageError::of_state(doing, dir, fault, error.to_string())
 }

@@ -106,7 +106,8 @@ fn failure_of_the_machine_is_not_damage() {
     for cause in ["Too many open files", "Permission denied"] {
         let why = format!("Corruption: Can't access /000009.sst: IO error: {cause}");
         assert_eq!(
-            StorageError::of_state("opening", place, true, why).damage(),
+            StorageError::of_state("opening", place, crate::error::StateFault::Corruption, why)
+                .damage(),
             None
         );
     }
