@@ -72,12 +72,12 @@ const FEW_TXNS: i64 = 10_000;
 const FEW_TXNS_FACTOR: u64 = 32;
 const FEW_TXNS_LOG_BYTES: u64 = 256 << 20;
 /// A checkpoint is also due after this long without writes, and otherwise after `AGE_MAX`.
-const AGE_AT_REST: Duration = Duration::from_secs(10);
+const IDLE_AFTER: Duration = Duration::from_secs(10);
 const AGE_MAX: Duration = Duration::from_mins(1);
-/// How often the thread checks whether a checkpoint is due, and how often after `AGE_AT_REST`
+/// How often the thread checks whether a checkpoint is due, and how often after `IDLE_AFTER`
 /// without writes.
-const LOOK: Duration = Duration::from_millis(250);
-const LOOK_AT_REST: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A snapshot never supersedes the state of a smaller tree, whose checkpoints are cheap.
 const SUPERSEDED_BYTES_MIN: usize = 8 << 20;
 /// How often the thread looks for files that have vanished.
@@ -222,13 +222,13 @@ impl Checkpointer<'_> {
         while !is_last {
             is_verified = is_verified || self.verify(stop);
             charge.resize(self.state.memory_bytes() + worker.batch.memory_bytes());
-            is_last = stop.stops_within(worker.due.next_look());
-            worker.run_round(is_last)?;
+            is_last = stop.stops_within(worker.due.poll_interval());
+            worker.run_round(if is_last { Round::Last } else { Round::Regular })?;
         }
 
         // The last checkpoint may have found damage.
         if !files.is_complete() {
-            worker.run_round(true)?;
+            worker.run_round(Round::Last)?;
         }
 
         if policy.snapshot_at_stop {
@@ -295,15 +295,16 @@ impl Checkpointer<'_> {
         let txns = tree.applied_zxid().0 - replayed_after.0;
         let is_new = tree.applied_zxid() > marker || tree.change_count() > 0;
         let log_bytes = jitter.raise(log_bytes_max(tree.stored_bytes(), txns));
-        let holds_much = self.holds_much(&tree);
+        let changes_use_much_memory = self.changes_use_much_memory(&tree);
         drop(tree);
 
-        let is_over_limit = behind >= log_bytes || due.is_overdue(jitter) || holds_much;
+        let is_over_limit =
+            behind >= log_bytes || due.is_overdue(jitter) || changes_use_much_memory;
         is_new && is_over_limit && !self.state.is_behind()
     }
 
     /// Whether the changes and the copies of changed znodes take too much memory.
-    fn holds_much(&self, tree: &Tree) -> bool {
+    fn changes_use_much_memory(&self, tree: &Tree) -> bool {
         tree.checkpoint_bytes() > self.context.settings.memory.tree.limit() / CHANGES_PART
     }
 
@@ -312,7 +313,7 @@ impl Checkpointer<'_> {
     fn urgency(&self, stop: &StopReceiver) -> Urgency {
         // Must not wait: an install holds the tree's lock while it waits for this table.
         let tree = self.context.tree.try_read();
-        if stop.is_stopping() || tree.is_some_and(|tree| self.holds_much(&tree)) {
+        if stop.is_stopping() || tree.is_some_and(|tree| self.changes_use_much_memory(&tree)) {
             Urgency::Urgent
         } else {
             Urgency::Background
@@ -348,7 +349,7 @@ impl Checkpointer<'_> {
             let installs = self.context.installs();
             let mut image = tree.begin_image();
             drop(tree);
-            self.skip(&mut image, installs);
+            self.discard_image(&mut image, installs);
         }
     }
 
@@ -416,7 +417,7 @@ impl Checkpointer<'_> {
             Ok(false) => {}
             Err(error) => {
                 self.give_up_state(&error);
-                self.skip(&mut image, installs);
+                self.discard_image(&mut image, installs);
                 return Some(error);
             }
         }
@@ -525,7 +526,7 @@ impl Checkpointer<'_> {
     }
 
     /// Drops the rest of an image, which an empty state does not need.
-    fn skip(&self, image: &mut Image, installs: u64) {
+    fn discard_image(&self, image: &mut Image, installs: u64) {
         loop {
             let tree = self.context.tree.read();
             if self.context.installs() != installs
@@ -535,6 +536,15 @@ impl Checkpointer<'_> {
             }
         }
     }
+}
+
+/// The kind of a round of the background thread's work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Round {
+    /// Does only what is due.
+    Regular,
+    /// The server is stopping, so the check of the files and the checkpoint are due at once.
+    Last,
 }
 
 /// What the background thread keeps between its rounds.
@@ -569,7 +579,8 @@ impl<'a> Worker<'a> {
     }
 
     /// Does all that is due. Fails only if the log does.
-    pub(crate) fn run_round(&mut self, is_last: bool) -> Result<(), StorageError> {
+    pub(crate) fn run_round(&mut self, round: Round) -> Result<(), StorageError> {
+        let is_last = round == Round::Last;
         let checkpointer = self.checkpointer;
         let Checkpointer { state, log, .. } = checkpointer;
         if !state.is_supported() {
@@ -605,7 +616,7 @@ impl<'a> Worker<'a> {
         if state.files().newest_snapshot() != snapshot {
             self.due.since = Instant::now();
         }
-        self.due.look(log);
+        self.due.observe_log(log);
 
         let began = Instant::now();
         let is_resting = began < self.retry_at && !is_last;
@@ -638,7 +649,7 @@ impl<'a> Worker<'a> {
                 self.retry_at = retry_time(began);
             }
 
-            if was_empty || self.due.is_at_rest() {
+            if was_empty || self.due.is_idle() {
                 self.batch = CheckpointBatch::new(Zxid::ZERO);
                 release_memory();
             }
@@ -690,7 +701,7 @@ impl Due {
         }
     }
 
-    fn look(&mut self, log: &LogHandle) {
+    fn observe_log(&mut self, log: &LogHandle) {
         let now = Instant::now();
         let log_bytes = log.appended_bytes();
         if log_bytes != self.log_bytes {
@@ -700,19 +711,19 @@ impl Due {
     }
 
     fn is_overdue(&self, jitter: Jitter) -> bool {
-        self.is_at_rest() || self.since.elapsed() >= jitter.extend(AGE_MAX)
+        self.is_idle() || self.since.elapsed() >= jitter.extend(AGE_MAX)
     }
 
-    fn next_look(&self) -> Duration {
-        if self.is_at_rest() {
-            LOOK_AT_REST
+    fn poll_interval(&self) -> Duration {
+        if self.is_idle() {
+            IDLE_POLL_INTERVAL
         } else {
-            LOOK
+            POLL_INTERVAL
         }
     }
 
-    fn is_at_rest(&self) -> bool {
-        self.grew.elapsed() >= AGE_AT_REST
+    fn is_idle(&self) -> bool {
+        self.grew.elapsed() >= IDLE_AFTER
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use base::ids::Zxid;
 
 /// Samples kept per retention period.
-const NOTED_MAX: u32 = 64;
+const SAMPLES_MAX: u32 = 64;
 
 /// Samples of a time and the log's last zxid at that time.
 pub(super) struct Ages(VecDeque<(Instant, Zxid)>);
@@ -31,7 +31,7 @@ impl Ages {
         self.0.retain(|(_, zxid)| *zxid <= last);
 
         let newest = self.0.back();
-        if newest.is_none_or(|(at, _)| now.duration_since(*at) >= age / NOTED_MAX) {
+        if newest.is_none_or(|(at, _)| now.duration_since(*at) >= age / SAMPLES_MAX) {
             self.0.push_back((now, last));
         }
 
@@ -88,7 +88,7 @@ mod tests {
             let now = begin + Duration::from_secs(seconds);
             ages.find_outdated(AGE, Zxid(seconds as i64), now, || Zxid::ZERO);
         }
-        assert!(ages.0.len() <= NOTED_MAX as usize + 2, "{}", ages.0.len());
+        assert!(ages.0.len() <= SAMPLES_MAX as usize + 2, "{}", ages.0.len());
         let now = begin + Duration::from_secs(20_000);
         assert_eq!(ages.find_outdated(AGE, Zxid(5), now, || Zxid(3)), Zxid(3));
     }

@@ -15,7 +15,9 @@ use storage::{
 use super::failures::{Failures, Task};
 use super::jitter::Jitter;
 use super::log_age::Ages;
-use super::{Checkpointer, CpuThrottle, LOOK, REST_FACTOR, StopReceiver, attempt, retry_time};
+use super::{
+    Checkpointer, CpuThrottle, POLL_INTERVAL, REST_FACTOR, StopReceiver, attempt, retry_time,
+};
 
 /// A snapshot is due when the log since the last one exceeds both this size and twice the tree.
 const LOG_BYTES: u64 = 256 << 20;
@@ -129,7 +131,7 @@ impl<'a> Snapshots<'a> {
             (Urgency::Background, self.take_due())
         };
 
-        if due.is_some() || self.is_first_due() {
+        if due.is_some() || self.is_startup_snapshot_due() {
             let began = Instant::now();
             let written = self.write(batch, urgency, log_generation);
             match &written {
@@ -223,7 +225,7 @@ impl<'a> Snapshots<'a> {
                     why: format!("transaction {} cannot be read", lost.zxid),
                 });
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
 
         if self.files.newest_snapshot() < Some(lost.last) {
@@ -245,7 +247,7 @@ impl<'a> Snapshots<'a> {
 
     /// Whether the snapshot after a start is due. Java writes one too, so operators delete the logs
     /// after a restart.
-    fn is_first_due(&self) -> bool {
+    fn is_startup_snapshot_due(&self) -> bool {
         self.files.newest_snapshot() < Some(self.policy.log_end_at_start)
             && self.applied() >= self.policy.log_end_at_start
             && self.files.spare_bytes() > self.files.tree_bytes()

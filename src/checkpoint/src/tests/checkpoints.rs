@@ -21,7 +21,8 @@ use telemetry::alarms::AlarmKind;
 
 use crate::failures::{Failures, Task};
 use crate::{
-    AfterSnapshot, Checkpointer, Checkpoints, Policy, StopReceiver, Worker, log_bytes_max, replace,
+    AfterSnapshot, Checkpointer, Checkpoints, Policy, Round, StopReceiver, Worker, log_bytes_max,
+    replace,
 };
 
 /// No setting asks for a snapshot, and all files are retained.
@@ -103,7 +104,7 @@ impl Standalone {
         let checkpointer = self.checkpointer();
         let mut worker = Worker::new(&checkpointer, &self.stop, self.policy);
         worker.snapshots.daily_at -= uptime;
-        worker.run_round(false).unwrap();
+        worker.run_round(Round::Regular).unwrap();
     }
 
     /// Runs the checkpoint thread of a server that is stopping.
