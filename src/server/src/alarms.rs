@@ -35,8 +35,8 @@ pub(crate) struct AlarmMonitor {
     certificates: Arc<Certificates>,
     fsync_threshold: Duration,
     slow_syncs: SlowSyncs,
-    outage: Lasting,
-    no_spare_voter: Lasting,
+    outage: Debounce,
+    no_spare_voter: Debounce,
     /// The tree whose ACLs were checked last, by the number of trees that it has replaced.
     checked_tree: Option<u64>,
 }
@@ -52,8 +52,8 @@ impl AlarmMonitor {
             certificates,
             fsync_threshold: config.fsync_warning_threshold,
             slow_syncs: SlowSyncs::default(),
-            outage: Lasting::default(),
-            no_spare_voter: Lasting::default(),
+            outage: Debounce::default(),
+            no_spare_voter: Debounce::default(),
             checked_tree: None,
         }
     }
@@ -178,9 +178,9 @@ fn is_expiring(not_before_s: i64, not_after_s: i64, now_s: i64) -> bool {
 
 /// Hides a condition until the condition has lasted for [`GRACE`].
 #[derive(Default)]
-struct Lasting(Option<Instant>);
+struct Debounce(Option<Instant>);
 
-impl Lasting {
+impl Debounce {
     fn filter<T>(&mut self, condition: Option<T>, now: Instant) -> Option<T> {
         self.0 = condition.as_ref().map(|_| self.0.unwrap_or(now));
         let has_lasted = self.0.is_some_and(|since| now - since >= GRACE);
@@ -214,11 +214,11 @@ mod tests {
 
     #[test]
     fn short_outage_raises_no_alarm() {
-        let mut lasting = Lasting::default();
+        let mut debounce = Debounce::default();
         let began = Instant::now();
         let polls = [true, true, true, false, true, true, true, true, false];
         let shown = polls.into_iter().zip(0..).filter_map(|(holds, second)| {
-            lasting.filter(holds.then_some(second), began + Duration::from_secs(second))
+            debounce.filter(holds.then_some(second), began + Duration::from_secs(second))
         });
         assert_eq!(shown.collect::<Vec<_>>(), [7]);
     }

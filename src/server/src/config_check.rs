@@ -21,18 +21,18 @@ pub fn run(config: &Config) -> Vec<Finding> {
     sasl::select_krb5_conf(&config.sasl.kerberos);
 
     let mut found = findings::check(config);
-    for finding in of_ports(config).into_iter().chain(of_data(config)) {
+    for finding in check_ports(config).into_iter().chain(check_data(config)) {
         found.retain(|earlier| earlier.text != finding.text);
         found.push(finding);
     }
-    found.extend(of_missing_id(config));
-    found.extend(of_roots_directory(config));
+    found.extend(check_missing_id(config));
+    found.extend(check_roots_directory(config));
     found
 }
 
 /// Finds a member's machine without `myid`, as after a disk replacement. On any other machine that
 /// file is not expected.
-fn of_missing_id(config: &Config) -> Option<Finding> {
+fn check_missing_id(config: &Config) -> Option<Finding> {
     let file = config.data_dir.join("myid");
     let is_missing = config.data_dir.is_dir() && matches!(file.try_exists(), Ok(false));
     if !config.is_distributed() || !is_missing {
@@ -58,7 +58,7 @@ fn of_missing_id(config: &Config) -> Option<Finding> {
 /// Without data, the files do not show which user runs the server, and that may be root. So this is
 /// an error in only two cases. Either root's directory lies in a dataDir or dataLogDir of another
 /// user. Or the member has its `myid`, and the user of this command cannot write there.
-fn of_roots_directory(config: &Config) -> Option<Finding> {
+fn check_roots_directory(config: &Config) -> Option<Finding> {
     let files = data::storage_config(config);
     if storage::is_any_there(&files) {
         return None;
@@ -107,11 +107,11 @@ fn reserved_for_root(base: &Path) -> Option<PathBuf> {
         .find(is_reserved)
 }
 
-fn of_data(config: &Config) -> Option<Finding> {
+fn check_data(config: &Config) -> Option<Finding> {
     let files = data::storage_config(config);
     // Files that this user cannot read could pass for damaged.
     if let Err(error) = storage::check_access(&files) {
-        return Some(of_storage(error));
+        return Some(storage_finding(error));
     }
 
     Some(match storage::preview(&files) {
@@ -120,19 +120,19 @@ fn of_data(config: &Config) -> Option<Finding> {
             of_error(Impact::CannotStart, refusal)
         }
         Err(error) if data::has_other_voter(config) => storage::repair::repairable(&files, error)
-            .map_or_else(of_storage, |damage| {
+            .map_or_else(storage_finding, |damage| {
                 let text = format!(
                     "{damage}. This member would not vote until a leader has sent it the data"
                 );
                 Finding::new(Impact::Warning, text)
             }),
-        Err(error) => of_storage(error),
+        Err(error) => storage_finding(error),
     })
 }
 
 /// A fault in the files themselves is `CannotStart`. One that may depend on the user or the machine
 /// is `Unavailable`.
-fn of_storage(error: StorageError) -> Finding {
+fn storage_finding(error: StorageError) -> Finding {
     let impact = match &error {
         StorageError::CannotCreateDirectory { source, .. }
             if source.kind() == io::ErrorKind::NotADirectory =>
@@ -152,12 +152,28 @@ fn of_storage(error: StorageError) -> Finding {
 struct Port {
     name: &'static str,
     address: ListenAddress,
-    /// Whether the start fails without this port.
-    is_required: bool,
+    need: Need,
+}
+
+/// Whether the start fails without a port.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Need {
+    Required,
+    Optional,
+}
+
+impl Need {
+    fn required_if(condition: bool) -> Need {
+        if condition {
+            Need::Required
+        } else {
+            Need::Optional
+        }
+    }
 }
 
 /// Finds addresses that this machine lacks, and ports that are configured twice.
-fn of_ports(config: &Config) -> Vec<Finding> {
+fn check_ports(config: &Config) -> Vec<Finding> {
     let mut found = Vec::new();
     let mut opened: Vec<(&str, SocketAddr)> = Vec::new();
     for port in ports(config) {
@@ -178,7 +194,7 @@ fn of_ports(config: &Config) -> Vec<Finding> {
             }
         };
 
-        if port.is_required {
+        if port.need == Need::Required {
             found.push(failure);
         }
     }
@@ -188,12 +204,12 @@ fn of_ports(config: &Config) -> Vec<Finding> {
 /// Lists the ports in the order in which the start opens them.
 fn ports(config: &Config) -> Vec<Port> {
     let mut ports = Vec::new();
-    let mut add = |name, address: &ListenAddress, is_required| {
+    let mut add = |name, address: &ListenAddress, need| {
         let address = address.clone();
         ports.push(Port {
             name,
             address,
-            is_required,
+            need,
         });
     };
 
@@ -203,25 +219,25 @@ fn ports(config: &Config) -> Vec<Port> {
         .iter()
         .any(|address| local_address(address, config).is_ok());
     for address in &of_elections {
-        add("the election port", address, !has_local);
+        add("the election port", address, Need::required_if(!has_local));
     }
 
     if config.admin.enabled {
         add(
             "admin.serverPort",
             &config.admin.address,
-            config.requires_admin_server(),
+            Need::required_if(config.requires_admin_server()),
         );
     }
     if config.metrics.provider == MetricsProvider::Prometheus {
-        add("the metrics port", &config.metrics.address, true);
+        add("the metrics port", &config.metrics.address, Need::Required);
     }
 
     if let Some(address) = &config.client_address {
-        add("the client port", address, true);
+        add("the client port", address, Need::Required);
     }
     if let Some(address) = &config.secure_client_address {
-        add("the secure client port", address, true);
+        add("the secure client port", address, Need::Required);
     }
 
     ports

@@ -13,8 +13,8 @@ pub(super) struct Containers {
     pause: Duration,
     /// Candidates from the last scan that are not yet deleted.
     outdated: std::vec::IntoIter<String>,
-    next_look: Instant,
-    /// When to call [`Containers::act`] again.
+    next_scan: Instant,
+    /// When to call [`Containers::delete_next_if_due`] again.
     pub next: Instant,
 }
 
@@ -31,19 +31,19 @@ impl Containers {
             interval,
             pause: Duration::from_millis(60_000 / per_minute.max(1)),
             outdated: Vec::new().into_iter(),
-            next_look: now + interval,
+            next_scan: now + interval,
             next: now + interval,
         }
     }
 
     /// Removes one node if one is due.
-    pub(crate) fn act(&mut self, pipeline: &Pipeline, now: Instant) {
+    pub(crate) fn delete_next_if_due(&mut self, pipeline: &Pipeline, now: Instant) {
         if now < self.next {
             return;
         }
 
-        if self.outdated.len() == 0 && now >= self.next_look {
-            self.next_look = now + self.interval;
+        if self.outdated.len() == 0 && now >= self.next_scan {
+            self.next_scan = now + self.interval;
             self.outdated = outdated(pipeline.context()).into_iter();
         }
 
@@ -53,7 +53,7 @@ impl Containers {
         } else {
             // Nothing is left to delete, or this server is not the leader.
             self.outdated = Vec::new().into_iter();
-            self.next = self.next_look.max(now);
+            self.next = self.next_scan.max(now);
         }
     }
 }

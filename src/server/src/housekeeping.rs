@@ -139,11 +139,11 @@ impl Housekeeper {
                 self.next_sweep = now + SWEEP;
                 self.sweep(status, now);
             }
-            self.containers.act(pipeline, now);
+            self.containers.delete_next_if_due(pipeline, now);
 
             if release_thread_memory_if_asked(free_thread_buffers) {
                 for runtime in runtimes {
-                    spread(runtime, WORKER_WAIT_MAX, || {
+                    run_on_workers(runtime, WORKER_WAIT_MAX, || {
                         release_thread_memory_if_asked(free_thread_buffers);
                     });
                 }
@@ -210,7 +210,7 @@ impl Housekeeper {
 /// The runtime prefers the workers that ran last. To reach the others, each task blocks its worker
 /// until all tasks have run, but for at most `wait_max`. If workers are busy, the links may wait
 /// that long too.
-fn spread(runtime: &Handle, wait_max: Duration, job: impl Fn() + Clone + Send + 'static) {
+fn run_on_workers(runtime: &Handle, wait_max: Duration, job: impl Fn() + Clone + Send + 'static) {
     let tasks = (runtime.metrics().num_workers() - 1).max(1);
     let deadline = Instant::now() + wait_max;
     let progress = Arc::new((Mutex::new(0), Condvar::new()));
@@ -253,7 +253,7 @@ mod tests {
         let runtime = runtime();
         let (sender, threads) = channel();
         let job = move || sender.send(std::thread::current().id()).unwrap();
-        spread(runtime.handle(), Duration::from_mins(1), job);
+        run_on_workers(runtime.handle(), Duration::from_mins(1), job);
         assert_eq!(HashSet::<_>::from_iter(threads).len(), WORKERS - 1);
     }
 
@@ -268,7 +268,7 @@ mod tests {
         }
         busy.wait();
         let job = move || sender.send(()).unwrap();
-        spread(runtime.handle(), WORKER_WAIT_MAX, job);
+        run_on_workers(runtime.handle(), WORKER_WAIT_MAX, job);
         let count = runs.iter().count();
         busy.wait();
         assert_eq!(count, WORKERS - 1);

@@ -28,7 +28,7 @@ pub fn ask_all(
         .filter(|id| *id != own)
         .collect();
 
-    let net = Arc::new(dialler(config, own)?);
+    let net = Arc::new(load_election_config(config, own)?);
     let queries = others.iter().map(|&id| {
         let net = net.clone();
         async move { net.ask(id).await }
@@ -44,7 +44,7 @@ pub fn ask_at(
     own: ServerId,
     address: String,
 ) -> Result<io::Result<String>, ServerError> {
-    let net = Arc::new(dialler(config, own)?);
+    let net = Arc::new(load_election_config(config, own)?);
     let asker = net.clone();
     let query = async move { asker.ask_at(address).await };
     Ok(run_all(&net, [query])?.remove(0))
@@ -52,12 +52,12 @@ pub fn ask_at(
 
 /// Fails if this process cannot load the certificates or the login that a query needs.
 pub fn check_credentials(config: &Config, own: ServerId) -> Result<(), ServerError> {
-    dialler(config, own).map(drop)
+    load_election_config(config, own).map(drop)
 }
 
 /// Loads only what connections between members use, and drops the findings, which concern the
 /// server.
-fn dialler(config: &Config, own: ServerId) -> Result<ElectionNetConfig, ServerError> {
+fn load_election_config(config: &Config, own: ServerId) -> Result<ElectionNetConfig, ServerError> {
     let mut config = config.clone();
     config.client_tls = None;
     config.metrics.tls = None;

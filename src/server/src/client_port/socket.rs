@@ -32,7 +32,7 @@ pub(crate) struct Socket {
     fd: AsyncFd<Arc<Raw>>,
     /// The wait for the socket to become writable. Set only while the send buffer is full. Most
     /// connections never need this.
-    room: Option<Writable>,
+    writable: Option<Writable>,
     tls: Option<Arc<Session>>,
     slot: Weak<Slot>,
 }
@@ -43,7 +43,7 @@ enum Writable {
     Watched(AsyncFd<Arc<Raw>>),
     /// By a retry timer, because no descriptor was left. If the connection were closed instead, the
     /// client could not reconnect.
-    Tried(Pin<Box<Sleep>>),
+    RetryTimer(Pin<Box<Sleep>>),
 }
 
 impl Writable {
@@ -51,7 +51,7 @@ impl Writable {
         descriptors::dup_for_client(raw)
             .and_then(|again| watch(again, Interest::WRITABLE))
             .map_or_else(
-                |_| Writable::Tried(Box::pin(tokio::time::sleep(SEND_RETRY))),
+                |_| Writable::RetryTimer(Box::pin(tokio::time::sleep(SEND_RETRY))),
                 Writable::Watched,
             )
     }
@@ -82,7 +82,7 @@ impl Socket {
     pub(crate) fn new(raw: Raw) -> io::Result<Socket> {
         Ok(Socket {
             fd: watch(raw, Interest::READABLE)?,
-            room: None,
+            writable: None,
             tls: None,
             slot: Weak::new(),
         })
@@ -152,8 +152,8 @@ impl Socket {
                     }
                 }
                 Handshake::Writable => {
-                    let room = watch(descriptors::dup_for_client(&raw)?, Interest::WRITABLE)?;
-                    room.writable().await?.retain_ready();
+                    let watched = watch(descriptors::dup_for_client(&raw)?, Interest::WRITABLE)?;
+                    watched.writable().await?.retain_ready();
                     waits_for = step().await??;
                 }
             }
@@ -200,9 +200,9 @@ impl Socket {
         cx: &mut Context<'_>,
         buf: &mut [u8],
     ) -> Poll<io::Result<usize>> {
-        let mut raw = Metered {
+        let mut raw = DrainDetector {
             raw: self.fd.get_ref(),
-            is_empty: false,
+            is_drained: false,
         };
 
         loop {
@@ -216,9 +216,9 @@ impl Socket {
 
             let mut ready = ready?;
             let read = tls.read(&mut raw, buf);
-            if raw.is_empty {
+            if raw.is_drained {
                 ready.clear_ready();
-                raw.is_empty = false;
+                raw.is_drained = false;
             }
 
             match read {
@@ -250,7 +250,7 @@ impl Socket {
     ) -> Poll<io::Result<()>> {
         loop {
             let is_sent = match self
-                .room
+                .writable
                 .get_or_insert_with(|| Writable::new(self.fd.get_ref()))
             {
                 Writable::Watched(again) => {
@@ -259,15 +259,15 @@ impl Socket {
                     ready.clear_ready();
                     is_sent
                 }
-                Writable::Tried(pause) => {
+                Writable::RetryTimer(pause) => {
                     ready!(pause.as_mut().poll(cx));
-                    self.room = None;
+                    self.writable = None;
                     send()
                 }
             };
 
             if is_sent {
-                self.room = None;
+                self.writable = None;
                 return Poll::Ready(Ok(()));
             }
         }
@@ -275,15 +275,15 @@ impl Socket {
 }
 
 /// Records whether the last read drained the socket.
-struct Metered<'a> {
+struct DrainDetector<'a> {
     raw: &'a Raw,
-    is_empty: bool,
+    is_drained: bool,
 }
 
-impl Read for Metered<'_> {
+impl Read for DrainDetector<'_> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let read = self.raw.read(buf);
-        self.is_empty = match &read {
+        self.is_drained = match &read {
             Ok(n) => 0 < *n && *n < buf.len(),
             Err(e) => e.kind() == io::ErrorKind::WouldBlock,
         };
@@ -291,7 +291,7 @@ impl Read for Metered<'_> {
     }
 }
 
-impl Write for Metered<'_> {
+impl Write for DrainDetector<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.raw.send_with_flags(bytes, send_flags(false))
     }
@@ -399,7 +399,7 @@ mod tests {
                 received
             });
             poll_fn(|cx| socket.poll_send(cx, send)).await.unwrap();
-            assert!(socket.room.is_none());
+            assert!(socket.writable.is_none());
             output.end();
             reader.join().unwrap()
         });

@@ -136,8 +136,8 @@ impl ClientSecurity {
                 socket.secure(current.server.clone()).await.map(Some)
             }
         };
-        let places = self.handshakes.as_ref();
-        let secured = match places.and_then(|places| places.enter(remote.ip())) {
+        let slots = self.handshakes.as_ref();
+        let secured = match slots.and_then(|slots| slots.enter(remote.ip())) {
             None => securing.await,
             Some(slot) => slot.wait(HANDSHAKE_LIMIT, securing).await,
         };

@@ -66,7 +66,7 @@ impl Examiner {
                 let keys = Vec::from_iter(keys).join(", ");
                 doubts.push(format!("no check covers the change of {keys}"));
             }
-            self.load(&next, &mut doubts)
+            self.prepare_start(&next, &mut doubts)
         });
 
         let cannot_write = storage::try_writes(&storage_config(&running)).is_err();
@@ -98,7 +98,7 @@ impl Examiner {
     }
 
     /// Prepares a start, without its data. Adds to `doubts` what may or may not do harm.
-    fn load(&self, next: &Config, doubts: &mut Vec<String>) -> NextSettings {
+    fn prepare_start(&self, next: &Config, doubts: &mut Vec<String>) -> NextSettings {
         let found = findings::check_with(next, &self.contexts);
         // `CannotJoin` is a guess about the other members, whom the probes ask.
         let is_fault = |impact: Impact| impact.keeps_server_out() && impact != Impact::CannotJoin;

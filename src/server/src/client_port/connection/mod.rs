@@ -205,7 +205,7 @@ impl Connection {
             }
 
             if self.has_request() {
-                self.handle_unread();
+                self.handle_buffered();
             } else if self.needs_memory() {
                 self.wait_for_memory();
                 continue;
@@ -322,7 +322,7 @@ impl Connection {
         self.record_wait(None);
         self.receive_buffer
             .reserve_exact(self.wanted - self.receive_buffer.len());
-        self.charge_unread();
+        self.charge_receive_buffer();
     }
 
     /// Begins or ends a wait that no batch runs into, for the slow log.
@@ -333,7 +333,7 @@ impl Connection {
             .record_input(&self.receive_buffer, 0, blocked, limits);
     }
 
-    fn handle_unread(&mut self) {
+    fn handle_buffered(&mut self) {
         let receive_buffer = std::mem::take(&mut self.receive_buffer);
         self.handle(&receive_buffer);
     }
@@ -363,9 +363,9 @@ impl Connection {
                     self.client.advance_transfer(n);
                 }
                 if self.has_request() {
-                    self.handle_unread();
+                    self.handle_buffered();
                 } else {
-                    self.charge_unread();
+                    self.charge_receive_buffer();
                 }
             }
 
@@ -399,11 +399,11 @@ impl Connection {
             self.pipeline
                 .session_tracker()
                 .touch_connection(&self.client);
-            self.charge_unread();
+            self.charge_receive_buffer();
         }
     }
 
-    fn charge_unread(&mut self) {
+    fn charge_receive_buffer(&mut self) {
         let is_reserved = self.pacer.has_input_permit();
         let bytes = if is_reserved {
             0
@@ -454,7 +454,7 @@ impl Connection {
         let limits = &self.pipeline.connections().limits;
         self.pacer
             .wait_for(received.blocked, limits, self.receive_buffer.len());
-        self.charge_unread();
+        self.charge_receive_buffer();
     }
 
     fn respond_to_command(&mut self, text: String) {
