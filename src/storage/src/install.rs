@@ -98,9 +98,9 @@ impl Install {
         })
     }
 
-    /// Leaves the old files in `version-2`, as Java does, if they are intact and older, and the
-    /// disks have spare space. Call only for a leader's snapshot, and if the log lacks no
-    /// transaction before that snapshot.
+    /// Asks [`Install::switch`] to leave the old files in `version-2`, as Java does. That happens
+    /// only if they are intact and older, and the disks have spare space. Call only for a leader's
+    /// snapshot, and if the log lacks no transaction before that snapshot.
     pub fn keep_history(&mut self) {
         let files = &self.files;
         self.keeps_history = files.damage().is_none()
@@ -140,6 +140,11 @@ impl Install {
 
     /// Durably replaces the files. The caller borrows `log` from the log writer, so no append runs
     /// concurrently. After an error the process must stop.
+    ///
+    /// For example, the old files reach 0x50. A snapshot at 0x80 is renamed into `version-2` first,
+    /// and the old files are removed afterwards, unless the history is kept. A snapshot at 0x30
+    /// would lose against the old files at the next start, so those are removed first. In both
+    /// cases the state is discarded, and the log continues after the snapshot's zxid.
     pub fn switch(self, log: &mut Log, state: &StateStore) -> Result<(), StorageError> {
         let Install {
             files,

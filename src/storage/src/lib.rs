@@ -41,8 +41,8 @@
 //! failure, unless syncs are turned off. After a failed write the log takes no more, and the
 //! process must restart. Each file's header names the zxid that the file continues, in a field that
 //! Java ignores. The **ack mark** (`disk/mark.rs`) is a lower bound on what was acknowledged: a bad
-//! entry after the mark is a torn tail, and one before the mark is damage. A log that simply ends
-//! before the mark was restored.
+//! entry after the mark is a torn tail, and one before the mark is damage. If the log simply ends
+//! before the mark, somebody has restored older files.
 //!
 //! **Snapshots** are written by the crate `checkpoint`, and are fuzzy like Java's. A download or a
 //! remote backup needs an exact snapshot, and reads the state (`snapshot/state.rs`).
@@ -178,6 +178,7 @@ impl StorageConfig {
         java::logs_after(&self.data_log_dir, zxid, self.limits)
     }
 
+    /// Creates a tree with `new`, and with this configuration's node types and digest setting.
     fn tree(&self, new: fn(bool) -> Tree) -> Tree {
         let tree = new(self.extended_types);
         if self.has_digest {

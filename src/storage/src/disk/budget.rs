@@ -2,9 +2,9 @@
 //! if startup needs the space.
 //!
 //! A failed append stops the server, so writes are rejected long before the disk is full.
-//! `DiskBudget::headroom` reports how many more bytes of transactions fit, after subtracting the space
-//! that the next snapshot needs. The ballast file covers the case where something else fills the
-//! disk.
+//! `DiskBudget::headroom` reports how many more bytes of transactions fit, after subtracting the
+//! space that the next snapshot needs. The ballast file covers the case where something else fills
+//! the disk.
 //!
 //! All sizes are multiples of a unit, which shrinks on a small disk. Java has no such guard.
 
@@ -106,8 +106,8 @@ impl DiskBudget {
         }
     }
 
-    /// Whether the log ran out of space. If so, also deletes the ballast, because nothing else can
-    /// free space.
+    /// Deletes the ballast if the out-of-space marker exists, because nothing else can free space
+    /// then. Returns whether the marker exists.
     pub(crate) fn free_ballast_if_out_of_space(&self) -> bool {
         let was = self.own.join(OUT_OF_SPACE_MARKER).exists();
         if was {
@@ -199,6 +199,7 @@ impl DiskBudget {
         free_bytes(&self.dir).is_none_or(|free| free >= 2 * bytes + self.margin_bytes() / 2)
     }
 
+    /// The space that transactions may never use.
     fn margin_bytes(&self) -> u64 {
         MARGIN_UNITS * self.unit_bytes()
     }

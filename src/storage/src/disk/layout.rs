@@ -220,8 +220,8 @@ impl Locks {
         lock::holder(&Directory::for_data(data_dir).own)
     }
 
-    /// Whether a process whose descriptors we may see has the locks. Does not try them, because
-    /// that could make a starting server fail.
+    /// Whether a process whose descriptors we may see has the locks. Does not try to take the
+    /// locks, because that could make a starting server fail.
     pub fn is_holder_running(data_dir: &Path) -> bool {
         lock::is_holder_running(&Directory::for_data(data_dir).own)
     }
@@ -381,7 +381,7 @@ fn create_unnamed(dir: &Path) -> io::Result<File> {
 /// Fails if a Java server is writing to the log. Java takes no lock, so this looks for its open
 /// file.
 fn check_java_has_stopped(log_dir: &Path) -> Result<(), StorageError> {
-    // A header without a `link` shows that Java has written the file.
+    // A header without a predecessor shows that Java has written the file.
     if let Some((_, newest)) = java::logs(log_dir)?.pop()
         && LogFile::open(&newest, 0).is_ok_and(|file| file.predecessor.is_none())
         && !hooks::shares_process()

@@ -36,6 +36,9 @@ impl AckMark {
     }
 
     /// Opens or creates the mark, and durably sets it. Needs no disk space if a mark exists.
+    ///
+    /// A mark with another hard link may belong to a backup, and is replaced by a new file. If no
+    /// file can be created, the server logs a warning and runs without a mark.
     pub(crate) fn create(dir: &Directory, zxid: Zxid) -> io::Result<AckMark> {
         dir.create()?;
         let path = dir.own.join(ACK_MARK);

@@ -63,8 +63,11 @@ pub fn dir(base: &Path) -> PathBuf {
     base.join(QUARANTINE)
 }
 
-/// The dataDir and the dataLogDir of the copy `name`, also if a crash has let only the first get
-/// its number.
+/// Returns the dataDir and the dataLogDir of the copy `name`.
+///
+/// The two halves of a copy are renamed one after the other. So a crash can leave `damaged-1` in
+/// dataDir, and the other half still as `damaged` in dataLogDir. The name `damaged-1` then finds
+/// both.
 pub fn find(data_dir: &Path, log_dir: &Path, name: &str) -> [PathBuf; 2] {
     let halves = |name| [data_dir, log_dir].map(|base| dir(base).join(name));
     let [data, log] = halves(name);
@@ -115,6 +118,9 @@ pub(crate) fn announce(reason: Reason, data_copy: &Path) {
 
 /// Makes a copy of the server's files, and returns the copy's dataDir. An error leaves no partial
 /// copy. The caller holds the locks.
+///
+/// The copy is in the quarantine, and consists of hard links where possible. The previous copy for
+/// the same reason is first renamed or removed.
 pub fn make_copy(
     config: &StorageConfig,
     reason: Reason,
@@ -264,6 +270,8 @@ pub fn replace_by_record(
     remove_all(config, Some(&data.files.join(epochs::RECORD)))
 }
 
+/// Durably removes the files in both `version-2` directories, and then the state and the marks. The
+/// `LOCK` files and the file `spared` stay.
 fn remove_all(config: &StorageConfig, spared: Option<&Path>) -> Result<(), StorageError> {
     let Layout { data, log } = Layout::of(config);
 
@@ -309,8 +317,9 @@ fn dir_for_log(log_dir: &Path, file: &Path) -> PathBuf {
     target
 }
 
-/// Frees the names for a new copy, by renaming or removing the previous copy. A half that a crash
-/// has left without its number gets the number of the other half.
+/// Frees the names `dirs` for a new copy. The previous copy is removed if `replaces` is set, and
+/// otherwise renamed to `<reason>-<number>`. If a crash has left one half of a copy without a
+/// number, that half gets the number of the other half.
 fn rotate_previous_copy(reason: Reason, replaces: bool, dirs: [&Path; 2]) -> io::Result<()> {
     let numbered = |dir: &Path, number| dir.with_file_name(format!("{}-{number}", reason.name()));
     let mut number = 1;

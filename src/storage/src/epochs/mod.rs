@@ -90,7 +90,9 @@ impl Epochs {
         Ok(epochs)
     }
 
-    /// What is readable of a member's promises, for a member that has lost its history.
+    /// Reads what is left of the epochs and the member record, for a member that has lost its
+    /// history. The accepted epoch is the higher of the readable epochs, so the member keeps its
+    /// promises. There is no current epoch, and the standing records the damage.
     pub(crate) fn interim(data_dir: &Path) -> Result<Self, StorageError> {
         let files = SmallFiles::new(Directory::for_data(data_dir));
         let epoch = |name| unless_damaged(files.read(name, decode));
@@ -121,7 +123,9 @@ impl Epochs {
         })
     }
 
-    /// Replaces the files that describe the damaged data. Durable on return.
+    /// Ends a self-repair's interim: writes the record, the accepted epoch and the fuzzy flag from
+    /// memory, and removes `currentEpoch`, the restored flag and the marks, which describe the
+    /// damaged data. Durable on return.
     pub(crate) fn end_interim(&mut self) -> Result<(), StorageError> {
         self.is_interim = false;
         self.set_record(self.record.clone())?;
@@ -152,7 +156,8 @@ impl Epochs {
         is_foreign && !timeline.epochs().is_empty()
     }
 
-    /// Call before anything else is written.
+    /// Durably empties the record's timeline if that timeline describes other files (see
+    /// [`Epochs::has_foreign_timeline`]). Call before anything else is written.
     pub(crate) fn drop_foreign_timeline(&mut self) -> Result<(), StorageError> {
         if !self.has_foreign_timeline() {
             return Ok(());
@@ -172,14 +177,18 @@ impl Epochs {
         self.is_from_java(ACCEPTED) || self.is_from_java(CURRENT)
     }
 
+    /// Whether an epoch file exists and lacks our check digit, so that Java has written the file
+    /// last.
     fn is_from_java(&self, name: &str) -> bool {
         let content = atomic_file::read(&self.files.dir.files.join(name));
         matches!(content, Ok(Some(content)) if !content.contains(&b'\t'))
     }
 
-    /// Updates the record after Java has used the files. A member that Java has synchronised has
-    /// its whole history, and so keeps its vote. Its identity is tentative, as after any time under
-    /// a Java leader.
+    /// Updates the record if Java has used the files, and rewrites Java's epoch files with our
+    /// check digit. `last` is the end of the log. Marks beyond that end are removed in any case.
+    ///
+    /// A member that Java has synchronised has its whole history, and so keeps its vote. Its
+    /// identity is tentative, as after any time under a Java leader.
     pub(crate) fn take_over_from_java(&mut self, last: Zxid) -> Result<(), StorageError> {
         if self.committed() > Some(last) {
             self.forget_marks()?;
@@ -333,6 +342,8 @@ impl Epochs {
         self.set_fuzzy(false)
     }
 
+    /// Durably creates `name` as an empty file, or removes that file. Does nothing during the
+    /// interim of a self-repair.
     fn set_flag(&self, name: &'static str, is_set: bool) -> Result<(), StorageError> {
         if self.is_interim {
             return Ok(());

@@ -48,8 +48,11 @@ fn apply(tree: &mut Tree, txn: &[u8]) -> Result<(), StorageError> {
     }
 }
 
-/// The tree as of exactly `zxid`, from the snapshots and logs that are retained. The server may be
-/// running.
+/// Builds the tree as of exactly `zxid`, from the snapshots and logs that are retained. The server
+/// may be running.
+///
+/// Fails with [`StorageError::NotRetained`] if no snapshot is old enough, if no transaction has
+/// that zxid, or if a fuzzy snapshot from a leader already shows later changes.
 pub fn tree_at(config: &StorageConfig, zxid: Zxid) -> Result<Tree, StorageError> {
     let epochs = crate::Epochs::salvage(&config.data_dir)?;
     let snapshots = java::snapshots(&config.data_dir)?;
@@ -90,6 +93,10 @@ pub(crate) fn rebuild(config: &StorageConfig, zxid: Zxid) -> Result<Tree, Storag
 }
 
 /// Loads the newest snapshot that can be read and `fits`, and replays the log files up to `zxid`.
+///
+/// Snapshots that were begun after `zxid` are ignored. If no snapshot is usable, the replay starts
+/// from an empty tree if the log begins there, and otherwise the result is `None`. The tree stops
+/// short of `zxid` if the log does.
 fn from_files(
     config: &StorageConfig,
     zxid: Zxid,
@@ -132,9 +139,13 @@ fn from_files(
     Ok(Some(tree))
 }
 
-/// Whether the log begins with an empty tree. Servers before 3.5 write their first snapshot only
-/// after 100,000 transactions. An ensemble that started as a standalone server has data in the
-/// snapshots that predates the first epoch.
+/// Whether the oldest log begins with an empty tree, so that a replay needs no snapshot.
+///
+/// Our files say so in their header. Java's files qualify if they begin with zxid 1, or if they
+/// begin with the first zxid of epoch 1 and there is no snapshot. With `snapshot.trust.empty`, any
+/// epoch will do. The reason is that servers before 3.5 write their first snapshot only after
+/// 100,000 transactions. A snapshot rules this case out, because an ensemble that started as a
+/// standalone server has data in the snapshots that predates the first epoch.
 pub(crate) fn begins_empty(config: &StorageConfig) -> Result<bool, StorageError> {
     let snapshots = java::all_snapshots(&config.data_dir)?;
     let Some((first, path)) = java::logs(&config.data_log_dir)?.into_iter().next() else {

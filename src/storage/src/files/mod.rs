@@ -197,6 +197,9 @@ impl Files {
 
     /// Writes the small files and the newest log again if they have vanished. Returns what had
     /// vanished.
+    ///
+    /// Also creates and locks deleted directories again. A vanished snapshot is only forgotten,
+    /// which makes a new snapshot urgent.
     pub fn restore(&self) -> Result<Vec<&'static str>, StorageError> {
         let SharedFiles { config, layout, .. } = &*self.0;
         let failed = |e| StorageError::io("rewriting files", &config.data_dir, e);
@@ -223,9 +226,12 @@ impl Files {
         Ok(vanished)
     }
 
-    /// Reads the newest snapshot and the log up to `up_to`, which a start from the state skips, for
-    /// as long as `goes_on` agrees. Returns whether they are known to be intact. A finding makes a
-    /// snapshot urgent. An error is no finding.
+    /// Checks the files that a start from the state has not read: the newest snapshot's checksum,
+    /// and the log from there to `up_to`. Returns whether they are known to be intact. `goes_on`
+    /// cancels the check by returning false.
+    ///
+    /// Damage is recorded, so that [`Files::is_complete`] becomes false and a new snapshot is
+    /// urgent. An error, such as a shortage of descriptors, records no damage.
     pub fn verify(&self, up_to: Zxid, goes_on: impl Fn() -> bool) -> Result<bool, StorageError> {
         let SharedFiles { config, log, .. } = &*self.0;
         let generation = log.generation();
@@ -289,6 +295,7 @@ impl Files {
     }
 
     /// Runs a step that changes files, unless the log was truncated or replaced since `generation`.
+    /// The step runs under the lock, and may update the zxid of the newest snapshot.
     fn change_in_generation(
         &self,
         generation: u64,
@@ -362,6 +369,8 @@ impl Files {
         self.0.other_disk.as_ref().unwrap_or(self.0.log.budget())
     }
 
+    /// Sets the disk space that is held back for snapshots to `bytes`, plus the tree's growth if
+    /// dataDir has a disk of its own.
     fn reserve(&self, bytes: u64) {
         let bytes = bytes + self.0.grown_bytes.load(Ordering::Relaxed);
         self.0.reserved_bytes.store(bytes, Ordering::Relaxed);

@@ -137,6 +137,8 @@ impl PacedFile {
         self.file
     }
 
+    /// Waits until the disk has the current step, rests as the pacer decides, and takes the size of
+    /// the next step.
     fn end_step(&mut self) -> io::Result<()> {
         let bytes = std::mem::take(&mut self.written_bytes);
         self.unsynced_bytes += bytes;

@@ -22,6 +22,8 @@ pub(crate) fn all_snapshots(data_dir: &Path) -> Result<Numbered, JavaError> {
 }
 
 /// The snapshots that look complete, oldest first.
+///
+/// An uncompressed file must end like a seal. No checksum is verified.
 pub fn snapshots(data_dir: &Path) -> Result<Numbered, JavaError> {
     let mut found = all_snapshots(data_dir)?;
     found.retain(|(_, path)| {

@@ -23,6 +23,8 @@ pub struct LogFiles {
 
 /// Returns the zxid before the first logged transaction, and a reader over all logs in the
 /// directory.
+///
+/// That zxid is 0 if the oldest file's header shows that the history begins there.
 pub fn all_logs(log_dir: &Path, limits: SnapshotLimits) -> Result<(Zxid, LogFiles), JavaError> {
     let Some((first, path)) = logs(log_dir)?.into_iter().next() else {
         let dir = log_dir.join(super::VERSION_DIR);
@@ -63,9 +65,12 @@ impl LogFiles {
         }
     }
 
-    /// Makes a jump of Java's log over a snapshot count as a gap, for a reader that starts before
-    /// the newest snapshot. That snapshot may have come from a leader, in place of the end of an
-    /// epoch.
+    /// Makes the reader report a gap if Java's log jumps over the zxid of a snapshot. Use this if
+    /// the reader starts before the newest snapshot.
+    ///
+    /// For example, a follower has logged up to 0x100000005, gets `snapshot.100000009` from the
+    /// leader, and next logs 0x200000001. The log looks like an ordinary change of epoch, but lacks
+    /// the last transactions of epoch 1.
     pub(crate) fn passing_snapshots(mut self, data_dir: &Path) -> Result<Self, JavaError> {
         let found = super::all_snapshots(data_dir)?;
         self.snapshots = found.into_iter().map(|(zxid, _)| zxid).collect();
@@ -82,7 +87,9 @@ impl LogFiles {
         check_tails(&mut self.opened, self.last).map(|()| None)
     }
 
-    /// Starts with the entry at `offset` of the first file, if that entry is the next one.
+    /// Opens the first file at `offset`, without consuming the entry there. Returns that entry if
+    /// its zxid is the next one that this reader expects. After `None`, the caller must not use the
+    /// reader.
     pub(crate) fn seek(&mut self, offset: u64) -> Result<Option<LogEntry>, JavaError> {
         let Some(path) = self.paths.next() else {
             return Ok(None);
@@ -124,6 +131,13 @@ impl LogFiles {
         self.opened
     }
 
+    /// Fails if transactions may be missing between `self.last` and `entry`.
+    ///
+    /// The next zxid of the same epoch always passes. A jump to the start of a later epoch, as from
+    /// 0x100000005 to 0x200000001, passes if the entry begins a file whose header names 0x100000005
+    /// as the predecessor. Java's files name no predecessor. There the jump passes unless an
+    /// earlier file ends in damage, or the jump skips a snapshot (see
+    /// [`LogFiles::passing_snapshots`]).
     fn check_continues(&mut self, entry: LogEntry) -> Result<(), JavaError> {
         let (file, earlier) = self.opened.split_last_mut().expect("the entry has a file");
         let predecessor = file.predecessor.filter(|_| entry.offset == HEADER_BYTES);

@@ -67,15 +67,17 @@ pub(crate) struct LogEntry {
 /// What follows the last valid entry of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tail {
-    /// Nothing. Both servers pad their files, so this is the work of Java's TRUNC or of
-    /// `LogChopper`.
+    /// The file ends without padding. Both servers pad their files, so this is the work of Java's
+    /// TRUNC or of `LogChopper`.
     Cut,
+    /// Only padding follows, as in any intact file.
     Zeros,
     /// The writer was killed in the middle of an entry, or has overtaken a program that was copying
     /// the file.
     Interrupted,
     /// Sectors of the next entry are zeros: a power failure before the sync, or damage.
     Torn,
+    /// The bytes fit neither an interrupted write nor a torn one.
     Corrupt,
 }
 
@@ -165,7 +167,8 @@ impl LogFile {
         Ok((is_valid && self.offset > 0).then_some((checksum, len)))
     }
 
-    /// Classifies the rest of the file. `last` is the zxid before that.
+    /// Classifies what follows the last valid entry, whose zxid is `last`. If a valid entry appears
+    /// there meanwhile, a server is appending, and the tail counts as interrupted.
     pub(crate) fn tail(&mut self, last: Zxid) -> Result<Tail, JavaError> {
         let offset = self.offset;
         // A running server may have appended since the last read, and may be appending now.
@@ -178,12 +181,19 @@ impl LogFile {
         Ok(if has_grown { Tail::Interrupted } else { tail })
     }
 
+    /// Decides which kind of [`Tail`] begins at `self.offset`, where no valid entry is.
+    ///
+    /// Reads the sectors that the entry would cover according to its length field. A killed writer
+    /// leaves the beginning of one entry, and nothing but zeros after that. A power failure may
+    /// lose any sectors of the last write, so whole sectors are zeros and data may follow. Most
+    /// other patterns are corruption.
     fn classify(&mut self, last: Zxid) -> Result<Tail, JavaError> {
         let offset = self.offset;
         let len = self.head()?.map_or(0, |(_, len)| len);
         let extent = ENTRY_HEAD_BYTES + len + 1;
         let only_zeros_follow = self.is_zero_from(offset + extent as u64 - 1)?;
 
+        // `skew` is the entry's offset within its first sector.
         let skew = offset as usize % SECTOR_BYTES;
         let sectors = self.read(
             offset,
@@ -205,6 +215,7 @@ impl LogFile {
         })
     }
 
+    /// The error that reports damage at the current offset.
     pub(crate) fn damaged(&self) -> JavaError {
         JavaError::Log {
             path: self.path.clone(),
@@ -233,6 +244,8 @@ impl LogFile {
         Ok(&rest[..rest.len().min(len)])
     }
 
+    /// Refills the buffer from `offset`, with `len` bytes and some readahead, as far as the file
+    /// reaches.
     fn fill(&mut self, offset: u64, len: usize) -> std::io::Result<()> {
         let readahead = (2 * self.buffer.len()).clamp(8 * SECTOR_BYTES, READ_BYTES_MAX);
         let left = self.file.metadata()?.len().saturating_sub(offset);

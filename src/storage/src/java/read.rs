@@ -10,6 +10,9 @@ use datatree::tree::Tree;
 use super::{JavaError, io};
 use crate::snapshot::{Snapshot, SnapshotError, SnapshotLimits, SnapshotReader};
 
+/// Loads the snapshot file at `path`, which may be compressed, into a [`Tree::bare`]. `zxid` is the
+/// zxid in the file's name. A failure of the operating system is [`JavaError::Io`], and any other
+/// failure means that the file is unusable.
 pub fn read_snapshot(
     path: &Path,
     zxid: Zxid,
@@ -44,8 +47,12 @@ pub fn read_snapshot(
     }
 }
 
-/// Whether a snapshot cannot be read, or differs from its last seal. Builds no tree. False if
-/// `goes_on` ends the check.
+/// Whether a snapshot cannot be read, or does not match the checksum in its last seal. Builds no
+/// tree.
+///
+/// `goes_on` is asked before each chunk, and cancels the check by returning false. The result is
+/// then false too. A shortage of descriptors or memory is an error, because that says nothing about
+/// the file.
 pub(crate) fn has_broken_seal(path: &Path, goes_on: impl Fn() -> bool) -> Result<bool, JavaError> {
     const SEAL_BYTES: usize = 13;
     let differs = |file: File| {

@@ -342,6 +342,7 @@ impl LogHandle {
         segments.map(|segment| segment.bytes_from(zxid)).sum()
     }
 
+    /// The number of transactions that the log has after `zxid`.
     pub fn txns_after(&self, zxid: Zxid) -> u64 {
         let table = self.shared.table.lock();
         let segments = table.segments_from(zxid.next()).iter();
@@ -350,8 +351,9 @@ impl LogHandle {
             .sum()
     }
 
-    /// A zxid up to which the log is older than `time`. The clocks of different leaders may be
-    /// skewed.
+    /// Returns a zxid up to which the log is older than `time`, by the timestamp of each segment's
+    /// first transaction. The search ends at the first segment that is not older, because the
+    /// clocks of different leaders may be skewed.
     pub fn last_before(&self, time: WallTime) -> Zxid {
         let table = self.shared.table.lock();
         let old = table
@@ -382,11 +384,14 @@ impl LogHandle {
         self.write("syncing the log", LogAppender::end_file)
     }
 
+    /// Records that the state includes the transactions up to `zxid`, which forbids a truncation
+    /// below that zxid.
     pub(super) fn set_state_zxid(&self, zxid: Zxid) {
         self.shared.in_state.fetch_max(zxid, Ordering::Relaxed);
     }
 
-    /// Stops offering the transactions up to `zxid`.
+    /// Makes the transactions up to `zxid` count as purged, so that no new reader gets them.
+    /// Deletes no file.
     pub(super) fn forget(&self, zxid: Zxid) {
         let mut table = self.shared.table.lock();
         table.base = table.base.max(zxid).min(table.last());
@@ -412,6 +417,8 @@ impl LogHandle {
         })
     }
 
+    /// Makes the log writable: sets the ack mark to the log's end, and creates the appender. The
+    /// first append begins a new file.
     fn open_writer(&self, layout: &Layout) -> Result<(), StorageError> {
         let failed = |e| StorageError::io("opening the log", &layout.log.files, e);
         self.open_newest().map_err(failed)?;
@@ -467,8 +474,11 @@ pub struct LostFile {
 
 /// Files that are deleted or damaged under a running server.
 impl LogHandle {
-    /// Writes the newest file and the ack mark again if they are gone, and returns whether the file
-    /// was. Other files that are gone become [`LogHandle::lost_file`].
+    /// Writes the newest log file and the ack mark again if they were deleted. Returns whether the
+    /// log file had to be rewritten.
+    ///
+    /// The newest file can be copied from the descriptor that the table keeps open. An older file
+    /// that was deleted or emptied cannot, and is recorded for [`LogHandle::lost_file`].
     pub(super) fn restore_files(&self) -> Result<bool, StorageError> {
         let shared = &*self.shared;
         let restored = self.write("syncing the log", |writer| {
@@ -527,7 +537,9 @@ impl LogHandle {
         self.shared.unreadable.load(Ordering::Relaxed) != Zxid::ZERO
     }
 
-    /// The newest file that a reader has failed on, or that is gone.
+    /// Returns the newest file that a reader has failed on, or that is gone. If that file is still
+    /// taking appends, this call ends the file, so that [`LostFile::last`] is final. If the table
+    /// has no file for the lost zxid, the path is dataLogDir.
     pub fn lost_file(&self) -> Result<Option<LostFile>, StorageError> {
         let zxid = self.shared.unreadable.load(Ordering::Relaxed);
         if zxid == Zxid::ZERO {
@@ -555,7 +567,8 @@ impl LogHandle {
         Ok(Some(find().map_or_else(unlisted, |(lost, _)| lost)))
     }
 
-    /// Forgets the file and all before it.
+    /// Drops a lost file and all earlier files from the table. The log then counts as intact again,
+    /// unless a later transaction is unreadable too.
     pub(super) fn forget_lost(&self, lost: &LostFile) {
         self.forget(lost.last);
         let mut table = self.shared.table.lock();

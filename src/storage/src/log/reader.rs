@@ -80,6 +80,9 @@ impl LogReader<'_> {
         Ok(found.map(|(entry, (file, _))| (entry.zxid, file.txn(entry))))
     }
 
+    /// Reads the next entry. Returns `None` at the end, and if the log was truncated or replaced
+    /// since this reader began. Damage in a part that is not purged is recorded for
+    /// [`LogHandle::lost_file`].
     pub(super) fn next_entry(&mut self) -> Result<Option<LogEntry>, StorageError> {
         if self.next > self.last {
             return Ok(None);
@@ -98,6 +101,9 @@ impl LogReader<'_> {
         read
     }
 
+    /// Reads up to the entry with the zxid `self.next`, and opens the next segment if the current
+    /// one has ended. Fails if the file lacks that entry. The offsets that the reader passes are
+    /// added to the segment's index, so that later readers skip less.
     fn read(&mut self) -> Result<Option<LogEntry>, JavaError> {
         let needs_segment = self
             .segment
@@ -107,7 +113,9 @@ impl LogReader<'_> {
             let expected = self.next;
             let ended = self.segment.take();
             self.segment = self.open_segment()?;
-            // The end of an epoch may be known only from a predecessor, which has no checksum.
+            // The zxids have jumped to another epoch. The table may know the end of the old epoch
+            // only from the next file's header, which has no checksum. If the old file goes on
+            // after that end, the log is damaged.
             if let Some((mut file, _)) = ended
                 && self.next > expected
                 && file.next()?.is_some_and(|entry| entry.zxid == expected)
@@ -142,6 +150,9 @@ impl LogReader<'_> {
         }
     }
 
+    /// Opens the first segment that does not end before `self.next`, at the closest indexed entry.
+    /// Returns the file and the segment's last zxid, or `None` if the transactions are gone. If the
+    /// segment begins a later epoch, `self.next` jumps to the segment's first zxid.
     fn open_segment(&mut self) -> Result<Option<(LogFile, Zxid)>, JavaError> {
         let table = self.log.shared.table.lock();
         let Some((segment, later)) = table.segments_from(self.next).split_first() else {

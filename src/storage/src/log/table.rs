@@ -124,6 +124,10 @@ impl SegmentTable {
     /// their first entries are read. Java's files are left out, because a snapshot from a leader
     /// leaves a gap in them (ZOOKEEPER-2846). Our log starts anew at such a snapshot, so the search
     /// stops at a zxid that `may_be_installed`.
+    ///
+    /// For example, a start from the state scans only `log.300`, from the marker on. If that file's
+    /// header names the predecessor 0x2ff, then `log.200` is taken to end at 0x2ff, and the header
+    /// of `log.200` leads further back.
     pub(crate) fn add_earlier_files(
         &mut self,
         config: &StorageConfig,
@@ -156,7 +160,9 @@ impl SegmentTable {
     }
 }
 
-/// The predecessor and the segment of a file of ours that is expected to end with `last`.
+/// Builds the segment of a file that is expected to end with `last`, from only the header and the
+/// first entry. Also returns the file's predecessor, which is the zxid that the file continues.
+/// Returns `None` if the file is Java's, is unreadable, or does not fit `last`.
 fn peek_segment(path: &Path, last: Zxid, config: &StorageConfig) -> Option<(Zxid, Segment)> {
     let mut file = LogFile::open(path, config.limits.field_bytes_max).ok()?;
     let predecessor = file.predecessor?;

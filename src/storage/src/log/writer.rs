@@ -65,7 +65,8 @@ impl LogAppender {
         }
     }
 
-    /// Appends a valid group. Each epoch begins a file.
+    /// Appends a valid group, and syncs the file if `syncs` is set. A new file begins with each
+    /// epoch, even in the middle of a group, and when the active file has reached its size limit.
     pub(super) fn append(
         &mut self,
         group: &[u8],
@@ -98,6 +99,8 @@ impl LogAppender {
         Ok(())
     }
 
+    /// Ends the active file, and begins the file of `segment` with the next transactions of that
+    /// epoch. The new file is durable on return, and takes the later appends.
     fn begin_file(
         &mut self,
         mut segment: Segment,
@@ -139,6 +142,7 @@ impl LogAppender {
         Ok(())
     }
 
+    /// Durably renames a staged file to `path`.
     fn publish(staged: &Path, path: &Path) -> io::Result<()> {
         fs::rename(staged, path)?;
         // Until the directory is synced, a power failure can undo the rename, and so lose the
@@ -154,6 +158,9 @@ impl LogAppender {
     }
 
     /// Writes a deleted file again from its descriptor, up to the offset `end`.
+    ///
+    /// If another file has taken the name, that file goes into the quarantine. Returns the new
+    /// copy.
     pub(super) fn rewrite(&mut self, deleted: &File, end: u64, path: &Path) -> io::Result<File> {
         let (staged, file) = stage_copy(&self.layout.log, deleted, end)?;
 
@@ -214,7 +221,9 @@ fn pad(file: &File, end: u64) -> io::Result<()> {
 }
 
 impl ActiveFile {
-    /// Writes `buffer` and then the transactions of this file's epoch. Returns the last zxid.
+    /// Writes `buffer`, which may hold the file's header, and then the leading transactions of
+    /// `txns` that belong to this file's epoch. Advances `txns` past those, and returns their last
+    /// zxid. Does not sync.
     fn write(&mut self, txns: &mut Txns<'_>, buffer: &mut Vec<u8>) -> io::Result<Zxid> {
         let start = self.end;
         let mut last = Zxid::ZERO;

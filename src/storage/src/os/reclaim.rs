@@ -36,6 +36,8 @@ pub(crate) fn open(path: &Path) -> Option<File> {
 
 /// Shrinks and closes a file that was deleted from `path`. `pause` is called before each step, and
 /// returns `false` if the rest must be freed at once. An I/O error in the fsync stops the server.
+///
+/// A file that still has a name, or that is open elsewhere, is only closed.
 pub(crate) fn free_in_steps(file: File, path: &Path, pause: impl Fn() -> bool) -> io::Result<()> {
     let metadata = file.metadata()?;
     if metadata.nlink() > 0 || !pause() {

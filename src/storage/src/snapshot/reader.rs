@@ -42,6 +42,7 @@ pub struct SnapshotError {
     pub found: String,
 }
 
+/// The item that the reader expects next. The numbers count the records that remain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Header,
@@ -71,6 +72,7 @@ pub struct SnapshotReader {
     tree: Tree,
     /// Maps Java's ACL keys to this tree's ACL ids.
     keys: HashMap<i64, u32, RandomState>,
+    /// The id of each distinct ACL in the tree.
     acl_ids: HashMap<AclList, u32, RandomState>,
     /// The buffered start of an incomplete item.
     carry: Vec<u8>,
@@ -115,6 +117,9 @@ impl SnapshotReader {
 
     /// Feeds in more bytes and returns how many belong to the snapshot: all of them, until the
     /// snapshot is complete.
+    ///
+    /// An incomplete item at the end is buffered until the next call. Fails if an item is malformed
+    /// or exceeds the size limit.
     pub fn push(&mut self, bytes: &[u8]) -> Result<usize, SnapshotError> {
         if self.stage == Stage::Complete {
             return Ok(0);
@@ -220,6 +225,9 @@ impl SnapshotReader {
         Ok(taken)
     }
 
+    /// Parses the one item that the stage expects, adds the item to the tree, and advances the
+    /// stage. If the item is incomplete, the tree and the stage are unchanged, and the caller
+    /// rewinds `rest`.
     fn take_item(&mut self, rest: &mut &[u8]) -> Result<(), ItemError> {
         self.stage = match self.stage {
             Stage::Header => {
@@ -280,6 +288,8 @@ impl SnapshotReader {
         Ok(())
     }
 
+    /// Checks a node's path, translates the node's ACL key to an id, and adds the node to the tree.
+    /// The root has the path "", and must come first.
     fn add_node(&mut self, path: &str, node: &NodeRecord<'_>) -> Result<(), ItemError> {
         let is_root = path.is_empty();
         if self.has_root && self.tree.find(path).is_some() {
@@ -354,6 +364,8 @@ impl SnapshotReader {
         Ok(())
     }
 
+    /// Parses the digest section of the trailer. Keeps the digest only if that has our version and
+    /// names a zxid.
     fn take_digest(&mut self, rest: &mut &[u8]) -> Result<(), SnapshotError> {
         let (_, version): (i64, i32) = jute::from_slice(rest).unwrap_or_default();
         if version < digest::VERSION {
@@ -371,6 +383,7 @@ impl SnapshotReader {
         Ok(())
     }
 
+    /// Parses a seal, and fails unless the seal has the checksum of all preceding bytes.
     fn take_seal(&mut self, rest: &mut &[u8]) -> Result<(), SnapshotError> {
         let sum = i64::from(self.sum.finish());
         let before = self.offset;
@@ -386,6 +399,7 @@ impl SnapshotReader {
         Ok(())
     }
 
+    /// Parses one value of the trailer, and adds the value's bytes to the checksum and the offset.
     fn take_tail_part<'a, T: Deserialize<'a>>(
         &mut self,
         rest: &mut &'a [u8],
@@ -430,6 +444,7 @@ impl SnapshotReader {
     }
 }
 
+/// Why an item was not parsed: more bytes are needed, or the item is malformed.
 enum ItemError {
     Incomplete,
     Wrong(String),

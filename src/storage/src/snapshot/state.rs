@@ -45,6 +45,7 @@ impl<W: Write> StateWriter<W> {
         self.nodes
     }
 
+    /// Buffers all that precedes the first node: the file's header, the sessions and the ACLs.
     fn put_header_and_tables(&mut self) {
         put(&mut self.piece, &FILE_HEADER);
         put(&mut self.piece, &std::mem::take(&mut self.sessions));
@@ -62,6 +63,7 @@ impl<W: Write> StateWriter<W> {
         Ok(())
     }
 
+    /// Writes a seal, which is the checksum of all bytes so far.
     fn seal(&mut self) -> io::Result<()> {
         self.flush()?;
         put_seal(&mut self.piece, &self.sum);

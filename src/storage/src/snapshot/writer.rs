@@ -126,6 +126,9 @@ impl SnapshotWriter {
         }
     }
 
+    /// Does the next piece of the current stage, and advances the stage when that is complete.
+    /// Sessions and nodes are appended until `out` reaches the length `end`. `summed` is the offset
+    /// in `out` up to which the checksum has been computed.
     fn step(&mut self, tree: &Tree, end: usize, summed: &mut usize, out: &mut Vec<u8>) {
         match &mut self.stage {
             Stage::CopyAcls => {
@@ -206,6 +209,7 @@ impl SnapshotWriter {
         }
     }
 
+    /// Appends a seal, which is the checksum of all bytes so far.
     fn seal(&mut self, summed: &mut usize, out: &mut Vec<u8>) {
         self.add_to_sum(&out[*summed..]);
         *summed = out.len();

@@ -235,8 +235,13 @@ fn prepare_files(layout: &Layout, view: &View) -> io::Result<()> {
     Ok(())
 }
 
-/// Records that somebody else has worked on the files. Data of unknown age counts as imported: see
-/// `zab::peer::voters`.
+/// Updates the member record and the marks if somebody else has changed the files, or if writes may
+/// be missing.
+///
+/// After a rollback, after a cut of the log that may lose writes, or if there is no record, a new
+/// record is written. A member that has had data then gets a lower standing, as a copy or as
+/// imported. Data of unknown age counts as imported: see `zab::peer::voters`. A state with writes
+/// that `version-2` lacks is first copied to the quarantine.
 fn update_record(view: &mut View) -> Result<(), StorageError> {
     view.epochs.drop_foreign_timeline()?;
 

@@ -67,12 +67,17 @@ pub fn open(config: &StorageConfig) -> Result<(Storage, Tree), StorageError> {
     })
 }
 
+/// Whether the error only says that the log is missing, which `snapshot.atStop` declares normal.
 fn is_expected_missing_log(config: &StorageConfig, error: &StorageError) -> bool {
     config.expects_missing_log && matches!(error, StorageError::LogMissing { .. })
 }
 
-/// Returns the damage if a self-repair may follow this error, and otherwise the error that ends the
-/// start.
+/// Decides whether a self-repair may follow this error. Returns a description of the damage if so,
+/// and otherwise the error that ends the start.
+///
+/// The error must be damage, and the server must have been a member before, or have no snapshot and
+/// no log. At most one repair an hour is allowed, except after such a reset, or if the log is
+/// missing as expected.
 pub fn repairable(config: &StorageConfig, error: StorageError) -> Result<String, StorageError> {
     let dir = Directory::for_data(&config.data_dir);
     // Deleting `version-2` is how operators reset a member.
@@ -110,6 +115,8 @@ pub fn open_interim(
     open_interim_stores(config, locks, damage)
 }
 
+/// Opens stores that stand in for the damaged files: an empty log in the interim directory, the
+/// epochs that are still readable, and an empty state. Returns them with an empty tree.
 fn open_interim_stores(
     config: &StorageConfig,
     locks: Arc<Locks>,

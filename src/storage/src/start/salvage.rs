@@ -29,8 +29,12 @@ impl View {
         }
     }
 
-    /// Reads all that a start would read, of files that are not in use. Sets [`View::salvaged`],
-    /// unless a server can start.
+    /// Opens files that are not in use, and reads all that a start would read. If a server could
+    /// start from the files, the result is an ordinary view.
+    ///
+    /// Otherwise, and for any copy in the quarantine, the result is the readable history that
+    /// reaches furthest, and [`View::salvaged`] says why data may be missing. That history may be
+    /// empty.
     pub fn salvage(config: &StorageConfig) -> Result<View, StorageError> {
         view::check_has_data(config)?;
         let why = match quarantine::reason_of(&config.data_dir) {
@@ -83,7 +87,9 @@ impl View {
     }
 }
 
-/// Each tree that may be readable, with the log that continues the tree. The best comes last.
+/// Lists the candidates for a salvage: the empty tree, the newest snapshots and the state, each
+/// with the readable part of the log that continues that tree. The list is sorted by the last zxid,
+/// so the best candidate comes last. No tree is loaded yet.
 fn histories(config: &StorageConfig) -> Result<Vec<(TreeOrigin, SegmentTable)>, StorageError> {
     let continued = |origin: TreeOrigin, files: Option<LogFiles>| {
         let mut table = SegmentTable::after(origin.zxid());

@@ -125,7 +125,12 @@ impl View {
         View::attempt(config)
     }
 
-    /// Judges the files once.
+    /// Opens a view in a single attempt, which may fail if a running server changes the files.
+    ///
+    /// The tree will come from the state if the state is not older than the newest snapshot, and
+    /// `version-2` has the entry or snapshot that the state's marker names. Otherwise the tree will
+    /// come from the snapshots. The log from there on is scanned, and checked for damage, for a
+    /// rollback and for missing files. No tree is loaded yet.
     pub(crate) fn attempt(config: &StorageConfig) -> Result<View, StorageError> {
         let layout = Layout::of(config);
         // Read before the log, because a running server writes these after the log.
@@ -184,6 +189,12 @@ impl View {
             || self.epochs.has_foreign_timeline()
     }
 
+    /// Fails if files that the history needs are missing. `acknowledged` is the ack mark. There are
+    /// three cases:
+    ///
+    /// Acknowledged writes may be in another dataLogDir (see [`LogEvidence`]). Or the server has
+    /// had transactions, and would now start empty. Or an unfinished snapshot names a zxid that the
+    /// log lacks.
     fn check_nothing_is_missing(&self, acknowledged: Option<Zxid>) -> Result<(), StorageError> {
         let layout = Layout::of(&self.config);
         let snapshots = java::all_snapshots(&self.config.data_dir)?;
@@ -220,7 +231,12 @@ impl View {
         Ok(())
     }
 
-    /// Compares `version-2` with what the directory `ferrokeeper` remembers.
+    /// Detects whether `version-2` was replaced by older files, and sets `rolled_back_from` and
+    /// `newer_state`. The evidence is in the directory `ferrokeeper`: the state's `marker`, and the
+    /// ack mark in `acknowledged`.
+    ///
+    /// For example, an operator restores files whose log ends at 0x50. The state is at 0x80, and
+    /// the ack mark at 0x90. Then `newer_state` is 0x80, and `rolled_back_from` is 0x90.
     fn find_rollback(
         &mut self,
         marker: Option<StateMarker>,
@@ -233,7 +249,8 @@ impl View {
             self.newer_state = (!is_logged).then_some(marker.zxid);
         }
 
-        // A leader has told Java to drop proposals.
+        // If Java has truncated a member's log at its leader's request, the log rightly ends before
+        // the ack mark.
         let is_truncated = self.config.replay == Replay::None
             && self.epochs.has_java_run()
             && self.ends.first().is_some_and(|end| end.tail == Tail::Cut);
@@ -260,6 +277,10 @@ impl View {
 
     /// Loads the tree like [`View::tree`], and also returns whether the tree has come from the
     /// state.
+    ///
+    /// If the view has chosen the state, the state is used unless the state is unreadable, or
+    /// somebody else has put the newest snapshot there. In the second case the state is still the
+    /// fallback if the snapshots are damaged.
     pub(crate) fn load(&self) -> Result<(Tree, bool), StorageError> {
         let rebuild = || load::rebuild(&self.config, self.marker());
         let mut rebuilt = None;
@@ -287,6 +308,9 @@ impl View {
     }
 
     /// Whether `bytes` can be written to `dir` without forcing the server to reject writes.
+    ///
+    /// On the disk of dataDir, an estimate of the next snapshot stays reserved. A disk that the
+    /// server does not use always passes.
     pub fn has_spare_space(&self, dir: &Path, bytes: u64) -> bool {
         let Layout { data, log } = Layout::of(&self.config);
         let snapshot_bytes = if budget::is_same_disk(dir, &data.files) {
@@ -351,7 +375,14 @@ pub(crate) fn log_from(
     Ok(is_there.then_some(files))
 }
 
-/// Fails unless the log ends as a crash, a copy or one of Java's tools would leave it.
+/// Examines what follows the entry `last`, in that entry's file and in all later files. Fails
+/// unless the log ends as a crash, a copy or one of Java's tools would leave the log.
+///
+/// `acknowledged` is the ack mark. Suppose that the last valid entry is 0x10, and that the next one
+/// is torn. If the mark is 0x15, acknowledged writes are unreadable, and the check fails. If the
+/// mark is 0x10, the torn entry counts as a write that a power failure has interrupted. If there is
+/// no mark, or the mark is 0x10 but Java has written the file, nothing tells these cases apart, and
+/// the end is returned with `may_be_damage`.
 fn check_ends(
     files: LogFiles,
     last: Zxid,
@@ -384,6 +415,7 @@ fn check_ends(
     Ok(ends)
 }
 
+/// Fails if the directories have another format, are swapped, or hold no data.
 pub(crate) fn check_has_data(config: &StorageConfig) -> Result<(), StorageError> {
     layout::check(config)?;
     if layout::is_any_there(config) {

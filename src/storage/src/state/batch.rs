@@ -142,6 +142,7 @@ impl CheckpointBatch {
         self.delete(ACL, &id.to_be_bytes());
     }
 
+    /// Appends a key like a delete, and then turns that change into a put by appending the value.
     fn put(&mut self, kind: u8, key: &[u8], encode: impl FnOnce(&mut Vec<u8>)) {
         self.delete(kind, key);
         encode(&mut self.bytes);

@@ -24,6 +24,7 @@ const COMPACTION_TRIGGER_TABLES: i32 = 12;
 /// the oldest one's size.
 const ADDED_PERCENT_MAX: i32 = 100;
 
+/// The RocksDB options that the server and the read-only views share.
 pub(super) fn options() -> Options {
     // Compactions are rare and wide. A full compaction runs once the added data is as large as the
     // original.
@@ -129,7 +130,8 @@ pub(super) fn property(db: &DB, name: &PropName) -> u64 {
     db.property_int_value(name).ok().flatten().unwrap_or(0)
 }
 
-/// Compactions are the only background work, because every table is ingested.
+/// Whether RocksDB has counted a background error. Compactions are the only background work,
+/// because every table is ingested.
 pub(super) fn has_failed_compaction(db: &DB) -> bool {
     property(db, properties::BACKGROUND_ERRORS) > 0
 }

@@ -134,6 +134,8 @@ impl RecordBatch {
     }
 }
 
+/// Sends all records but the marker to `batches`, in key order. Runs on the reader thread, and ends
+/// early if the receiver is dropped.
 fn read_ahead(db: &DB, batches: &SyncSender<Result<RecordBatch, rocksdb::Error>>) {
     let mut read = ReadOptions::default();
     read.fill_cache(false);
@@ -158,6 +160,8 @@ fn read_ahead(db: &DB, batches: &SyncSender<Result<RecordBatch, rocksdb::Error>>
     let _ = batches.send(iter.status().map(|()| batch));
 }
 
+/// Decodes one record as a node, a session or an ACL, according to the key's first byte, and passes
+/// the result to `into`.
 fn restore_entry(
     dir: &Path,
     key: &[u8],

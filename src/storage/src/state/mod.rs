@@ -264,7 +264,8 @@ impl StateStore {
         Ok(())
     }
 
-    /// RocksDB only counts these errors, so nothing shows that a file is damaged.
+    /// The error for a failed compaction. RocksDB only counts these errors, so nothing shows that a
+    /// file is damaged.
     fn compaction_error(&self) -> StorageError {
         let why = "a compaction has failed".to_owned();
         StorageError::of_state("compacting", &self.dir, StateFault::Other, why)
@@ -367,6 +368,10 @@ impl StateStore {
 
     /// Loads the tree again, as of the committed zxid `up_to`. `is_fuzzy`: see
     /// [`crate::Epochs::is_fuzzy_at`].
+    ///
+    /// The replay starts from the state if the state is readable and the log still continues the
+    /// state. Otherwise the replay starts from the snapshots, and the state is closed. During a
+    /// self-repair, the replay starts from an empty tree.
     pub fn reload(&self, up_to: Zxid, is_fuzzy: bool) -> Result<Tree, StorageError> {
         let config = &self.files.0.config;
         let stored = if self.files.damage().is_some() {
@@ -398,6 +403,9 @@ impl StateStore {
         Ok(tree)
     }
 
+    /// Returns the RocksDB instance, and opens the instance on first use. An empty state gets a new
+    /// database, with compaction turned off. Otherwise the call fails unless the database has the
+    /// expected marker.
     fn open<'a>(&self, store: &'a OnceLock<DB>) -> Result<&'a DB, StorageError> {
         if let Some(db) = store.get() {
             return Ok(db);
@@ -642,6 +650,7 @@ impl Drop for Checkpoint<'_> {
     }
 }
 
+/// Writes a sorted batch, and the marker if there is one, as an SST file at `table`.
 fn build_table(
     batch: &CheckpointBatch,
     marker: Option<StateMarker>,
@@ -668,6 +677,7 @@ fn damaged(place: &Path, why: &str) -> StorageError {
     StorageError::damaged("the state", place, why)
 }
 
+/// Translates an error of RocksDB. A missing file, and any error but an I/O error, suggest damage.
 fn failed(doing: &'static str, dir: &Path, error: &rocksdb::Error) -> StorageError {
     let corrupt = error.kind() != ErrorKind::IOError || error.as_ref().contains("No such file");
     let fault = if corrupt {
