@@ -117,7 +117,8 @@ pub struct Checkpoints {
     /// Tells the background thread that the last transaction is applied.
     stop: SyncSender<()>,
 
-    /// Publishes the tree that the request must cover.
+    /// Set while a checkpoint is requested. The release store makes the tree that the request must
+    /// cover visible to the checkpoint thread.
     wants_checkpoint: AtomicBool,
     requested_snapshot: Mutex<Option<AfterSnapshot>>,
     last: Mutex<Option<LastCheckpoint>>,
@@ -147,6 +148,7 @@ pub struct StopReceiver {
 }
 
 impl StopReceiver {
+    /// Sleeps for `time`, or until a stop is requested. Returns whether the thread must stop.
     fn stops_within(&self, time: Duration) -> bool {
         let stops = self.is_stopping.get()
             || self.receiver.recv_timeout(time) != Err(RecvTimeoutError::Timeout);
@@ -280,6 +282,11 @@ impl Checkpointer<'_> {
         self.state.files().set_tree_bytes(tree_bytes);
     }
 
+    /// Decides whether a checkpoint is due, and consumes a request for one.
+    ///
+    /// A checkpoint is always due on request, or if the state is empty. Otherwise the tree must
+    /// have changed, compaction must keep up, and one of three limits must be reached: the log that
+    /// a start would replay, the time, or the memory that the changes take.
     fn is_due(&self, due: &Due, jitter: Jitter) -> bool {
         let requested = &self.checkpoints.wants_checkpoint;
         if requested.swap(false, Ordering::AcqRel) || self.state.is_empty() {
@@ -308,8 +315,9 @@ impl Checkpointer<'_> {
         tree.checkpoint_bytes() > self.context.settings.memory.tree.limit() / CHANGES_PART
     }
 
-    /// How urgent the table is that a checkpoint is writing. Copies of changed znodes pile up in
-    /// memory meanwhile, and even a small write can copy a large znode.
+    /// Decides whether a checkpoint may pace the table that is being written. The table is urgent
+    /// during a stop, or if the changes use much memory. Copies of changed znodes pile up in memory
+    /// meanwhile, and even a small write can copy a large znode.
     fn urgency(&self, stop: &StopReceiver) -> Urgency {
         // Must not wait: an install holds the tree's lock while it waits for this table.
         let tree = self.context.tree.try_read();
@@ -353,7 +361,11 @@ impl Checkpointer<'_> {
         }
     }
 
-    /// Handles an error of the state. A later checkpoint writes the whole tree.
+    /// Closes the state after an error, so that a later checkpoint writes the whole tree.
+    ///
+    /// Damage raises the alarm `files_lost`. A fatal error, such as EIO, stops the process, unless
+    /// `version-2` is incomplete: then the server raises that alarm and keeps running. Other errors
+    /// are only logged.
     fn give_up_state(&self, error: &StorageError) {
         self.state.close();
         if let Some(damage) = error.damage() {
@@ -424,8 +436,12 @@ impl Checkpointer<'_> {
         None
     }
 
-    /// Begins an image of all that the state lacks, and returns the number of installs too. `None`
-    /// if the tree is being replaced.
+    /// Begins an [`Image`], which is the set of changes that the state lacks, as of the tree's
+    /// current zxid. For an empty state, all znodes are first marked as changed, a batch at a time.
+    ///
+    /// Also returns `installs`, the number of times that the tree has been replaced. The later
+    /// steps compare that number to notice a replacement. Returns `None` if the tree is being
+    /// replaced.
     fn begin_image(&self, throttle: &mut CpuThrottle<'_>) -> Option<(Image, u64)> {
         let installs = self.context.installs();
         let mut unmarked = Some(0);
@@ -447,7 +463,12 @@ impl Checkpointer<'_> {
         }
     }
 
-    /// Returns `false` if the tree was replaced in the meantime.
+    /// Writes the changes in `image` to the state, as one checkpoint. Returns `false` if the tree
+    /// was replaced in the meantime.
+    ///
+    /// Waits first until the log has reached the image's zxid. Deleted znodes come before changed
+    /// ones, because a new znode may reuse a path. The znodes are copied a few at a time under the
+    /// tree's read lock, and each full batch becomes a table.
     fn write(
         &self,
         image: &mut Image,
@@ -578,7 +599,12 @@ impl<'a> Worker<'a> {
         }
     }
 
-    /// Does all that is due. Fails only if the log does.
+    /// Does all background work that is due. Fails only if the log does.
+    ///
+    /// A round checks for vanished files, writes a snapshot if one is due, and then does the same
+    /// for a checkpoint. If the state cannot be written now, as on a tight disk, the tree's
+    /// recorded changes are discarded instead. Nothing is written during a self-repair, or while
+    /// the tree is released for a leader's snapshot.
     pub(crate) fn run_round(&mut self, round: Round) -> Result<(), StorageError> {
         let is_last = round == Round::Last;
         let checkpointer = self.checkpointer;
@@ -701,6 +727,7 @@ impl Due {
         }
     }
 
+    /// Records the time if the log has grown since the last call.
     fn observe_log(&mut self, log: &LogHandle) {
         let now = Instant::now();
         let log_bytes = log.appended_bytes();
@@ -744,6 +771,8 @@ impl CpuThrottle<'_> {
         }
     }
 
+    /// Accounts for work that `took` this long. Once `WORK_AT_ONCE` has accumulated, sleeps for the
+    /// accumulated time.
     fn rest(&mut self, took: Duration) {
         self.worked += took;
         if self.worked >= WORK_AT_ONCE && self.began.elapsed() < RESTING_MAX {

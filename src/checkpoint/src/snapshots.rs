@@ -74,6 +74,7 @@ pub(super) struct Snapshots<'a> {
     /// the monotonic clock, because each such snapshot purges, and a wrong wall clock would erase
     /// the history.
     pub(super) daily_at: Instant,
+    /// No daily snapshot, and none for `snapCount` or `snapSizeLimitInKb`, begins before this time.
     rests_until: Instant,
     /// After a failed snapshot: when the next one may begin.
     retry_at: Instant,
@@ -114,8 +115,13 @@ impl<'a> Snapshots<'a> {
         self.free_space();
     }
 
-    /// Writes a snapshot if one is due, and purges what that has made obsolete. Fails only if the
-    /// log does.
+    /// Writes a snapshot if one is due, and purges what that snapshot has made obsolete. Fails only
+    /// if the log does.
+    ///
+    /// A snapshot is urgent if there is none, or if a lost file of the log has transactions after
+    /// the newest one. Such a file is given up once a snapshot covers the file. The snapshot after
+    /// a start purges nothing. After a failure the next attempt is delayed, unless the disk is
+    /// nearly full.
     pub(super) fn advance(&mut self, batch: &mut CheckpointBatch) -> Result<(), StorageError> {
         let log_generation = self.checkpointer.log.generation();
         let lost = self.lost_file()?;
@@ -208,8 +214,12 @@ impl<'a> Snapshots<'a> {
         }
     }
 
-    /// A file of the log that cannot be read, once the tree has all its transactions. Fails if the
-    /// tree needs the file.
+    /// Returns a damaged or deleted file of the log, once the tree has all of that file's
+    /// transactions. Raises the alarm `files_lost` if no snapshot covers the file, and announces
+    /// that this part of the log is gone.
+    ///
+    /// If the tree does not reach the unreadable transaction within `APPLY_WAIT_MAX`, the tree
+    /// needs the file. Memory cannot repair that damage, so the call fails.
     fn lost_file(&self) -> Result<Option<LostFile>, StorageError> {
         let Checkpointer { log, may_purge, .. } = self.checkpointer;
         let Some(lost) = log.lost_file()? else {
@@ -254,7 +264,13 @@ impl<'a> Snapshots<'a> {
             && !self.stop.is_stopping()
     }
 
-    /// Returns `None` unless a regular or a requested snapshot is due.
+    /// Decides whether a regular or a requested snapshot is due, and consumes the request. Returns
+    /// whether a purge follows that snapshot, or `None` if no snapshot is due.
+    ///
+    /// A regular snapshot is due if the log has grown large, or if the disk needs the space. The
+    /// daily snapshot and those for `snapCount` and `snapSizeLimitInKb` also wait for
+    /// `rests_until`. Nothing is due during a stop, or if the newest snapshot already covers the
+    /// tree.
     fn take_due(&mut self) -> Option<AfterSnapshot> {
         let Checkpointer {
             log, checkpoints, ..
@@ -287,7 +303,9 @@ impl<'a> Snapshots<'a> {
         is_regular.then_some(AfterSnapshot::Purge).or(requested)
     }
 
-    /// Returns whether the snapshot was completed. A stop waits only for an urgent one.
+    /// Writes a snapshot of the live tree, and usually a checkpoint with that snapshot. Returns
+    /// false if the snapshot was abandoned, because the tree was replaced or the server is
+    /// stopping. A stop waits only for an urgent snapshot.
     fn write(
         &mut self,
         batch: &mut CheckpointBatch,
@@ -322,7 +340,10 @@ impl<'a> Snapshots<'a> {
         Ok(true)
     }
 
-    /// Returns the zxid at which the copy began, unless the tree was replaced meanwhile.
+    /// Serialises the live tree into `staged`, and holds the tree's lock for only one piece at a
+    /// time. Returns the zxid at which the copy began, once the log has all changes that the copy
+    /// may include. Returns `None` if the tree was replaced meanwhile, or if a stop has interrupted
+    /// a background snapshot.
     fn copy_tree(
         &self,
         staged: &mut StagedSnapshot,
@@ -370,6 +391,10 @@ impl<'a> Snapshots<'a> {
 
     /// Purges the snapshots and logs that the policy no longer needs, unless the log was truncated
     /// or replaced after `log_generation` was read.
+    ///
+    /// The oldest snapshot that stays must meet all three limits: enough snapshots remain, the log
+    /// before that snapshot is older than `retained_age`, and at least `retained_txns` transactions
+    /// follow.
     fn apply_retention(&mut self, log_generation: u64) -> Result<(), StorageError> {
         let log = self.checkpointer.log;
         let outdated = match self.policy.retained_age {
@@ -401,8 +426,9 @@ impl<'a> Snapshots<'a> {
         Ok(())
     }
 
-    /// Does nothing while a learner needs that part of the log, unless the alternative is to reject
-    /// writes.
+    /// Deletes the snapshots and logs before the snapshot `oldest_kept`. Does nothing while a
+    /// learner needs that part of the log, unless the alternative is to reject writes. `pause`: see
+    /// [`Files::purge`].
     fn purge(
         &self,
         oldest_kept: Zxid,
