@@ -30,6 +30,7 @@ pub(crate) const SLOW_DISK_MEMORY: Duration = Duration::from_mins(1);
 const EXPIRY_PART: i64 = 5;
 const EXPIRY_SECONDS_MAX: i64 = 30 * 86_400;
 
+/// Raises and clears the alarms whose conditions must be polled.
 pub(crate) struct AlarmMonitor {
     log: LogHandle,
     certificates: Arc<Certificates>,
@@ -115,6 +116,8 @@ impl AlarmMonitor {
         alarms.set(AlarmKind::NotAMember, member.lack_of_membership());
     }
 
+    /// Returns the alarm's text if the log's disk is slow: the current write has stalled, or
+    /// several recent fsyncs have exceeded the threshold.
     fn check_slow_disk(&mut self, pipeline: &Pipeline, now: Instant) -> Option<String> {
         let count = self.slow_syncs.count_recent(self.log.slow_syncs(), now);
         let busy = pipeline.log_busy_for();
@@ -138,6 +141,8 @@ impl AlarmMonitor {
         ))
     }
 
+    /// Returns the alarm's text if certificates have expired or are about to. The text names the
+    /// one that ends first.
     fn expiring_certificate(&self) -> Option<String> {
         let now_s = WallTime::now().as_secs();
         let all = self.certificates.validities();

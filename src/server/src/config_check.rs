@@ -16,7 +16,8 @@ use storage::java::VERSION_DIR;
 use crate::findings::{self, of_error};
 use crate::{ServerError, data, sasl};
 
-/// Call before the process starts a thread.
+/// Returns all findings about the settings, the ports and the data. Call before the process starts
+/// a thread.
 pub fn run(config: &Config) -> Vec<Finding> {
     sasl::select_krb5_conf(&config.sasl.kerberos);
 
@@ -107,6 +108,8 @@ fn reserved_for_root(base: &Path) -> Option<PathBuf> {
         .find(is_reserved)
 }
 
+/// Returns a finding if the start would refuse the data, or could not access the directories.
+/// Damage that a member would repair from its leader is only a warning.
 fn check_data(config: &Config) -> Option<Finding> {
     let files = data::storage_config(config);
     // Files that this user cannot read could pass for damaged.
@@ -130,8 +133,8 @@ fn check_data(config: &Config) -> Option<Finding> {
     })
 }
 
-/// A fault in the files themselves is `CannotStart`. One that may depend on the user or the machine
-/// is `Unavailable`.
+/// Turns a storage error into a finding. A fault in the files themselves is `CannotStart`. One that
+/// may depend on the user or the machine is `Unavailable`.
 fn storage_finding(error: StorageError) -> Finding {
     let impact = match &error {
         StorageError::CannotCreateDirectory { source, .. }

@@ -8,6 +8,7 @@ use context::Context;
 use datatree::tree::{NodeId, Tree};
 use pipeline::Pipeline;
 
+/// Schedules the scans for empty containers and expired TTL znodes, and their deletion.
 pub(super) struct Containers {
     interval: Duration,
     pause: Duration,
@@ -36,7 +37,8 @@ impl Containers {
         }
     }
 
-    /// Removes one node if one is due.
+    /// Deletes the next candidate, unless the pause after the previous deletion is still running.
+    /// If no candidate is left and a scan is due, scans the tree first.
     pub(crate) fn delete_next_if_due(&mut self, pipeline: &Pipeline, now: Instant) {
         if now < self.next {
             return;

@@ -27,6 +27,8 @@ pub(crate) struct Writers {
     pub stop_checkpoints: StopReceiver,
 }
 
+/// Opens the stores, loads the tree, and builds the pipeline. Also returns what the quorum peer and
+/// the writer threads need. Raises the alarm `files_lost` if the files may lack writes.
 pub(crate) fn load(
     config: &Config,
     rules: Rules,
@@ -149,6 +151,7 @@ pub(crate) fn backup(config: &Config, pipeline: &Arc<Pipeline>, writers: &Writer
     }
 }
 
+/// Extracts the storage settings from a server's configuration.
 pub fn storage_config(config: &Config) -> StorageConfig {
     let defaults = StorageConfig::new(&config.data_dir);
     StorageConfig {

@@ -20,6 +20,7 @@ const HANG_MIN: Duration = Duration::from_secs(10);
 /// When the current round of writes began. `None` between rounds.
 pub(crate) type WritingSince = Arc<Mutex<Option<Instant>>>;
 
+/// Judges the disk of `dataDir` by how long the current round of writes has been running.
 pub(crate) struct DataDirMonitor {
     pub writing_since: WritingSince,
     hang_limit: Duration,
@@ -41,6 +42,10 @@ impl DataDirMonitor {
     }
 
     /// Judges whether the disk works, is slow or hangs. Call about once a second.
+    ///
+    /// The disk is slow during a slow round, and for `SLOW_DISK_MEMORY` afterwards. The disk hangs
+    /// if that round is still running `hang_limit` after a commit. So on an idle server the disk
+    /// never counts as hanging. Pauses of the whole process do not count.
     pub(crate) fn poll(&mut self, applied: Zxid, events: &Events, now: Instant) -> DataDirHealth {
         let has_committed = std::mem::replace(&mut self.applied, applied) != applied;
         let writing_since = *self.writing_since.lock();

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use quorum::JoinError;
 use storage::StorageError;
 
+/// The error that ends a start.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
     #[error(transparent)]

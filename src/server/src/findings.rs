@@ -22,13 +22,15 @@ use crate::{ServerError, ports, sasl, storage_config};
 
 const JAAS_FILE: &str = "java.security.auth.login.config";
 
-/// What a server with this process's user would find if it started now. Logs nothing, writes
-/// nothing, and blocks on files and DNS. Neither reads the data nor tries whether the ports are
-/// free.
+/// Returns what a server with this process's user would find if the server started now. Logs
+/// nothing, writes nothing, and blocks on files and DNS. Neither reads the data nor tries whether
+/// the ports are free.
 pub fn check(config: &Config) -> Vec<Finding> {
     check_with(config, &ContextCache::default())
 }
 
+/// Like [`check`], but loads only those key and trust stores that `contexts` does not have in their
+/// current form.
 pub(crate) fn check_with(config: &Config, contexts: &ContextCache) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Err(e) = rules(config) {
@@ -61,7 +63,8 @@ pub(crate) fn check_with(config: &Config, contexts: &ContextCache) -> Vec<Findin
     findings
 }
 
-/// The finding about the main class of a JVM whose place the server takes, if there is one.
+/// Checks the main class of the JVM that this server replaces. Returns a finding if that class runs
+/// a standalone server, while `config` describes an ensemble.
 pub fn of_main_class(class: &str, config: &Config) -> Option<Finding> {
     let text = "ZooKeeperServerMain runs a standalone server, but the file describes an ensemble. Remove the server.N \
                 lines to stay standalone";
@@ -142,6 +145,8 @@ fn unavailable_store(store: &TlsStore) -> Option<Finding> {
         .or_else(|| unavailable(&format!("{}.passwordPath", store.key), password?))
 }
 
+/// Returns a finding if this machine lacks something that the SASL settings need: the JAAS file, or
+/// what a Kerberos section in use refers to.
 fn unavailable_for_sasl(config: &Sasl) -> Option<Finding> {
     let file = config.jaas_file.as_deref()?;
     if let Some(finding) = unavailable(JAAS_FILE, file) {
@@ -163,6 +168,8 @@ fn unavailable_for_sasl(config: &Sasl) -> Option<Finding> {
         .find_map(|section| unavailable_for_kerberos(section, &config.kerberos))
 }
 
+/// Returns a finding about the first that is unavailable of `krb5.conf`, the section's keytab and
+/// the GSSAPI library.
 fn unavailable_for_kerberos(section: &Section, config: &Kerberos) -> Option<Finding> {
     let conf = || unavailable("java.security.krb5.conf", config.conf_file.as_deref()?);
     let keytab = || unavailable("keyTab", &section.keytab()?);
@@ -179,6 +186,7 @@ fn unavailable_for_kerberos(section: &Section, config: &Kerberos) -> Option<Find
     conf().or_else(keytab).or_else(library)
 }
 
+/// Returns a finding if this process cannot open the file that the setting `key` names.
 fn unavailable(key: &str, file: &Path) -> Option<Finding> {
     let why = match File::open(file).err()?.kind() {
         io::ErrorKind::NotFound if file.is_relative() => {

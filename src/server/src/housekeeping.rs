@@ -40,6 +40,9 @@ const DISK_FULL_GRACE: Duration = Duration::from_secs(3);
 
 /// Does the periodic work that may block on the disk, until `stop` is set and the thread is
 /// unparked.
+///
+/// Each round stores a member's progress, the client log and the events. `writing_since` shows when
+/// the current round began, so that [`DataDirMonitor`] notices a disk that hangs.
 pub(crate) fn write_files(
     status: &Status,
     stop: &AtomicBool,
@@ -118,7 +121,8 @@ impl Housekeeper {
         }
     }
 
-    /// Runs until `stop` is set and the thread is unparked.
+    /// Does the periodic work, until `stop` is set and the thread is unparked. When memory is to be
+    /// released, also wakes the threads of `runtimes`, so that those free their buffers.
     pub(crate) fn run(mut self, status: &Status, stop: &AtomicBool, runtimes: &[Handle]) {
         let Status {
             pipeline, context, ..
@@ -158,6 +162,9 @@ impl Housekeeper {
         due.max(Duration::from_millis(1))
     }
 
+    /// Does the work that is due once a second: checks connections, disks and memory, ends the
+    /// intervals of the metrics, and polls the alarms. A leader whose disk has been nearly full for
+    /// `DISK_FULL_GRACE` reports that, in order to step down.
     fn sweep(&mut self, status: &Status, now: Instant) {
         let Status {
             pipeline,

@@ -95,7 +95,12 @@ pub fn run_until<Stop: Future<Output = ()>>(
     serve(config, Notifier::default(), None, |_| listen_for_stop())
 }
 
-/// The server rereads its configuration only if it has the `properties`.
+/// Starts a server, runs until the future from `listen_for_stop` completes, and then stops the
+/// server in order.
+///
+/// The start checks the configuration, loads the data, creates the quorum peer, opens the admin
+/// ports, starts the threads, and opens the client ports. Only then does a member begin its
+/// election. The server rereads its configuration only if `properties` are given.
 fn serve<Stop: Future<Output = ()>>(
     config: &Config,
     systemd: Notifier,

@@ -16,8 +16,8 @@ use crate::error::ServerError;
 use crate::sasl;
 use crate::tls::TlsContexts;
 
-/// The response of each other member to the status query at the election port, in order of the ids.
-/// Blocks.
+/// Sends the status query to the election port of each other member, including those of the last
+/// seen configuration. Returns the responses in order of the ids. Blocks.
 pub fn ask_all(
     config: &Config,
     own: ServerId,
@@ -55,8 +55,8 @@ pub fn check_credentials(config: &Config, own: ServerId) -> Result<(), ServerErr
     load_election_config(config, own).map(drop)
 }
 
-/// Loads only what connections between members use, and drops the findings, which concern the
-/// server.
+/// Builds the settings with which a tool connects to election ports as the member `own`. Loads only
+/// what connections between members use, and drops the findings, which concern the server.
 fn load_election_config(config: &Config, own: ServerId) -> Result<ElectionNetConfig, ServerError> {
     let mut config = config.clone();
     config.client_tls = None;

@@ -29,6 +29,9 @@ pub(crate) fn open_admin(tls: &TlsContexts, status: &Arc<Status>) -> Result<(), 
     Ok(())
 }
 
+/// Opens the plain and the secure client port, at the addresses from [`client_addresses`]. A port
+/// without an address stays closed, and the secure port exists only with certificates. A member's
+/// ports then follow its `server.N` line.
 pub(crate) fn open_for_clients(
     config: &Config,
     [plain_at, secure_at]: [Option<Resolved>; 2],
@@ -75,8 +78,9 @@ fn browsable_url(url: &str) -> String {
 /// A configured address, and the addresses to bind.
 type Resolved = (ListenAddress, PerFamily<SocketAddr>);
 
-/// The addresses without and with TLS. A port that has none is closed until a reconfiguration opens
-/// it.
+/// Resolves the addresses of the plain and the secure client port. A port that has no address is
+/// closed until a reconfiguration opens that port. Adds a warning if a name resolves to both
+/// address families, because Java listens on only one.
 pub(crate) fn client_addresses(
     config: &Config,
     findings: &mut Vec<Finding>,

@@ -21,7 +21,7 @@ use crate::{findings, sasl};
 /// The zoo.cfg of a running server.
 pub(crate) struct ConfigFile {
     pub path: PathBuf,
-    /// Those of the start.
+    /// The system properties as of the start.
     properties: SystemProperties,
     /// The JAAS file as of the start.
     jaas: Option<Jaas>,
@@ -89,6 +89,8 @@ impl ConfigFile {
         }
     }
 
+    /// Rereads zoo.cfg, applies the reloadable settings, and returns a description of each change.
+    /// Warns of settings that wait for a restart, even if the reload is refused.
     fn try_reload(&self, in_force: &mut Config) -> Result<Vec<String>, Box<dyn Error>> {
         let (on_disk, findings) = Config::load(&self.path, &self.properties)?;
         for finding in findings.iter().filter(|found| found.warns_of_line()) {
@@ -106,7 +108,9 @@ impl ConfigFile {
         changes
     }
 
-    /// Returns a description of each change.
+    /// Puts the reloadable settings of `on_disk` in force, and rereads the clients' DIGEST-MD5
+    /// accounts. Returns a description of each change. All checks come first, so an error changes
+    /// nothing.
     fn apply(
         &self,
         in_force: &mut Config,
@@ -145,6 +149,8 @@ impl ConfigFile {
         Ok(changes)
     }
 
+    /// Publishes in the server's status which settings, JAAS sections and session keys on disk are
+    /// not in force.
     fn report_pending(&self, in_force: &Config, on_disk: &Config) {
         let mut pending = self.pending_sections(in_force).unwrap_or_default();
         pending
@@ -161,7 +167,8 @@ impl ConfigFile {
         *self.status.pending_settings.lock() = pending;
     }
 
-    /// Returns `None` without a JAAS file, and for an unusable one, which `findings` reports.
+    /// Rereads the JAAS file, and returns the sections that are not in force. Returns `None`
+    /// without a JAAS file, and for an unusable one, which `findings` reports.
     fn pending_sections(&self, in_force: &Config) -> Option<PendingSettings> {
         let config = &in_force.sasl;
         let started = self.jaas.as_ref()?;

@@ -67,6 +67,8 @@ pub(crate) fn announce_stop(data_dir: &Path) {
     }
 }
 
+/// Waits until the previous server's process has exited, if that server has called
+/// [`announce_stop`]. Otherwise returns at once.
 pub(crate) fn wait_for_previous_stop(data_dir: &Path) {
     if let Ok(dir) = File::open(data_dir.join(VERSION_DIR))
         && let Err(TryLockError::WouldBlock) = dir.try_lock()

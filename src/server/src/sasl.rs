@@ -27,6 +27,7 @@ use crate::error::ServerError;
 /// The user whose password can be overridden in the configuration.
 const SUPER: &str = "super";
 
+/// How clients and members authenticate by SASL.
 #[derive(Debug, Default)]
 pub(crate) struct SaslAccounts {
     /// `None`: clients cannot use SASL.
@@ -37,6 +38,9 @@ pub(crate) struct SaslAccounts {
     pub jaas: Option<Jaas>,
 }
 
+/// Reads the JAAS file, and sets up SASL for clients and members. Without a file, nobody
+/// authenticates by SASL. Adds findings about DIGEST-MD5, and about settings with which clients
+/// cannot log in.
 pub(crate) fn accounts(
     config: &Sasl,
     findings: &mut Vec<Finding>,
@@ -98,11 +102,12 @@ pub(crate) fn reread_client_accounts(config: &Sasl) -> Result<Accounts, ServerEr
     }
 }
 
-/// The sections of `on_disk` that are not in force, by what would apply them. `started` is the file
-/// as of the start, and `clients` is the mechanism in force. The result has only names, because
+/// Lists the JAAS sections of `on_disk` that are not in force, and whether a reload or a restart
+/// would apply each. `started` is the file as of the start, and `clients` is the mechanism in
+/// force. Only the clients' DIGEST-MD5 accounts can be reloaded. The result has only names, because
 /// anybody may read the report.
 ///
-/// A section that would fail the start waits for nothing, and the self-check reports that fault.
+/// A section that would fail the start is not listed, and the self-check reports that fault.
 pub(crate) fn pending_sections(
     config: &Sasl,
     clients: Option<&Mechanism>,
@@ -160,6 +165,9 @@ pub(crate) fn read_jaas(path: &Path) -> Result<Jaas, ServerError> {
     Jaas::from_bytes(&bytes).map_err(|e| unusable(path.display(), e))
 }
 
+/// Builds the mechanisms for members and for clients from a parsed JAAS file. `path` is only for
+/// messages. A missing section for clients is no error, and causes a warning unless the file is
+/// evidently meant for members only.
 fn accounts_of(
     jaas: Jaas,
     path: &Path,
@@ -211,6 +219,8 @@ fn with_super_password(mut accounts: Accounts, config: &Sasl) -> Accounts {
     accounts
 }
 
+/// Sets up Kerberos for clients: the acceptor for the keytab, and the rules that map principals to
+/// user names. `place` names the JAAS section in errors.
 fn gssapi(
     login: &KeytabLogin,
     config: &Kerberos,
@@ -243,6 +253,8 @@ fn gssapi(
     })
 }
 
+/// Creates the acceptor of Kerberos logins for a section's principal and keytab. Also returns that
+/// principal, with `default_realm` if the section names no realm.
 fn acceptor(
     login: &KeytabLogin,
     default_realm: Option<&str>,
@@ -342,6 +354,7 @@ fn peer_auth(
     Ok(Arc::new(auth))
 }
 
+/// Sets up the Kerberos login with which this member authenticates to other members.
 fn kerberos_learner(
     mut source: Source,
     config: &Kerberos,

@@ -39,6 +39,8 @@ impl SessionSecrets {
     }
 }
 
+/// Reads the key file that `setting` names, if there is one. The finding about an unusable file
+/// hides a value that may be a key instead of a path.
 fn read(setting: &str, file: Option<&PathBuf>) -> Result<Option<SessionSecret>, Finding> {
     let Some(file) = file else {
         return Ok(None);
@@ -55,8 +57,8 @@ fn read(setting: &str, file: Option<&PathBuf>) -> Result<Option<SessionSecret>, 
     })
 }
 
-/// The keys that the next start would use. Anybody can cause a self-check, so they are derived only
-/// after a change.
+/// A cache for the fingerprints of the keys that the next start would use. Anybody can cause a
+/// self-check, so the keys are derived only after a change.
 #[derive(Default)]
 pub(crate) struct NextKeys {
     secrets: SessionSecrets,
@@ -64,7 +66,8 @@ pub(crate) struct NextKeys {
 }
 
 impl NextKeys {
-    /// Returns `None` if a file is unusable, which `findings` reports.
+    /// Rereads the key files, and returns the fingerprints of their keys. Returns `None` if a file
+    /// is unusable, which `findings` reports.
     pub(crate) fn read(&mut self, on_disk: &Config) -> Option<KeyFingerprints> {
         let secrets = SessionSecrets::read(on_disk).ok()?;
         if secrets != self.secrets {

@@ -21,7 +21,8 @@ pub(crate) struct Hangup {
 }
 
 impl Hangup {
-    /// Blocks. A step that fails does not hold back the others.
+    /// Reloads the certificates and the settings, and requests a self-check. Blocks. A step that
+    /// fails does not hold back the others.
     fn handle(&self) {
         self.certificates.reload_all();
         match &self.file {

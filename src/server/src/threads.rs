@@ -19,6 +19,7 @@ use crate::data::Writers;
 use crate::housekeeping::{Housekeeper, write_files};
 use crate::tls::TlsContexts;
 
+/// The handles of a running server's threads.
 pub(crate) struct Threads {
     status: Arc<Status>,
     /// The event loops of the I/O threads, which serve clients.
@@ -33,6 +34,8 @@ pub(crate) struct Threads {
 }
 
 impl Threads {
+    /// Starts the threads for the log, the checkpoints, client I/O and housekeeping, and the one
+    /// that reloads certificates if that is enabled.
     pub(crate) fn start(
         config: &Config,
         io_threads: usize,

@@ -105,6 +105,11 @@ impl TlsContexts {
         TlsContexts::with_cache(config, &ContextCache::default(), findings)
     }
 
+    /// Loads the TLS contexts of all ports, and reuses from `cache` the stores that have not
+    /// changed. Adds findings about the settings and the certificates.
+    ///
+    /// An unusable store is an error for clients, members and metrics. For the AdminServer, and for
+    /// client settings that no port uses yet, such a store only causes a warning.
     pub(crate) fn with_cache(
         config: &Config,
         cache: &ContextCache,
@@ -267,6 +272,7 @@ fn warnings(context: &TlsContext) -> Vec<Finding> {
         .collect()
 }
 
+/// The findings that say whether members connect with TLS, and whether port unification is on.
 fn quorum_mode(tls: &QuorumTls) -> [Finding; 2] {
     let kind = if tls.dials {
         "TLS encrypted"

@@ -83,6 +83,8 @@ impl ClientPort {
         });
     }
 
+    /// Takes a connection slot for a new client. Fails with the text for the log if a connection
+    /// limit is reached, or if no file descriptor is left for clients.
     fn admit(&self, socket: &Raw, remote: SocketAddr) -> Result<Arc<Slot>, String> {
         let limits = self.pipeline.context().settings.live.get();
         let slot = self.slots.take(

@@ -16,6 +16,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
+/// The event loops of the I/O threads, each with the outbox of its connections.
 pub(crate) struct Loops {
     loops: Vec<(Handle, Arc<Outbox>)>,
     next: AtomicUsize,

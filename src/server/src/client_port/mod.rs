@@ -41,6 +41,7 @@ const BIND_RETRY: Duration = Duration::from_millis(500);
 /// A listening socket, and its address.
 type Bound = (Socket, SocketAddr);
 
+/// The plain or the secure client port, which may be open or closed.
 pub(crate) struct ClientPort {
     /// Length of the accept queue.
     backlog: u32,
@@ -133,6 +134,8 @@ impl ClientPort {
         })
     }
 
+    /// Binds the resolved addresses, and starts accepting clients there. Unlike a move, this does
+    /// not retry.
     pub(crate) fn open(
         self: &Arc<Self>,
         address: ListenAddress,
@@ -150,6 +153,9 @@ impl ClientPort {
 
     /// Moves to the address from the `server.N` line as soon as that address is free. Closes the
     /// port if the line no longer has an address.
+    ///
+    /// A move keeps the existing connections. Closing the secure port disconnects the clients with
+    /// TLS, and closing the plain port disconnects those without.
     fn follow(self: &Arc<Self>, address: Option<&ListenAddress>) {
         let mut state = self.state.lock();
         state.follows_server_line |= address.is_some();
@@ -180,6 +186,7 @@ impl ClientPort {
         state.accepting = Some(self.loops.spawn(self.clone().accept_when_free(address)));
     }
 
+    /// Tries to bind `address` until that succeeds, and then accepts clients there.
     async fn accept_when_free(self: Arc<Self>, address: ListenAddress) {
         let mut trouble = RepeatFilter::default();
         loop {

@@ -27,7 +27,8 @@ const TLS_MAJOR: u8 = 3;
 /// How often a write to a full socket is retried if no descriptor is left to watch for writability.
 const SEND_RETRY: Duration = Duration::from_millis(100);
 
-/// The half that a connection's task holds.
+/// A client's socket, as the connection's task holds it. Other threads send through
+/// [`Socket::output`].
 pub(crate) struct Socket {
     fd: AsyncFd<Arc<Raw>>,
     /// The wait for the socket to become writable. Set only while the send buffer is full. Most
@@ -57,7 +58,7 @@ impl Writable {
     }
 }
 
-/// The half that any thread may send through.
+/// The sending half of a [`Socket`], which any thread may use.
 struct Output {
     raw: Arc<Raw>,
     tls: Option<Arc<Session>>,
@@ -127,7 +128,9 @@ impl Socket {
         }
     }
 
-    /// Does the handshake. Afterwards everything is encrypted.
+    /// Does the server's side of the TLS handshake. Afterwards everything is encrypted. Each step
+    /// of the handshake runs on the pool for handshakes, and this task waits for the socket in
+    /// between.
     pub(crate) async fn secure(mut self, configs: Arc<ServerConfigs>) -> io::Result<Socket> {
         let session = Arc::new(Session::server(configs).with_record_per_message());
         let raw = self.fd.get_ref().clone();
@@ -194,6 +197,9 @@ impl Socket {
         }
     }
 
+    /// Reads decrypted bytes into `buf`. Clears the socket's readiness only if a read has drained
+    /// the socket. If the TLS session reports `Interrupted`, the task yields to the other
+    /// connections, and is polled again.
     fn poll_read_tls(
         &self,
         tls: &Session,

@@ -54,8 +54,9 @@ enum Refused {
 }
 
 impl Security {
-    /// Returns the socket and the identities from the client's certificate, or `None` if the
-    /// connection must be closed.
+    /// Sets up a new connection as this listener requires, with TLS detection and the handshake,
+    /// within `HANDSHAKE_LIMIT`. Logs and counts a failure. Returns the socket and the identities
+    /// from the client's certificate, or `None` if the connection must be closed.
     pub(crate) async fn begin(
         &self,
         socket: Socket,
@@ -94,6 +95,12 @@ impl Security {
 }
 
 impl ClientSecurity {
+    /// Does the TLS handshake, and checks the client's certificate. Returns the socket, and the
+    /// identities from that certificate.
+    ///
+    /// With `is_either`, the port also accepts plaintext, and such a client is returned without
+    /// identities. If handshakes are limited, a newer one may evict this one. A peer that closes
+    /// without sending anything is a port probe, and is refused quietly.
     async fn begin(
         &self,
         socket: Socket,

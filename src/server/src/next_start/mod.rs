@@ -20,6 +20,7 @@ use crate::reload::ConfigFile;
 use crate::tls::{ContextCache, TlsContexts};
 use crate::{findings, sasl, storage_config};
 
+/// Predicts whether this running member would start again, and could vote and lead.
 pub(crate) struct Examiner {
     file: Arc<ConfigFile>,
     status: Arc<Status>,
@@ -30,7 +31,7 @@ pub(crate) struct Examiner {
 }
 
 impl Examiner {
-    /// Returns `None` for a standalone server.
+    /// Creates the examiner of a member. Returns `None` for a standalone server.
     pub(crate) fn new(
         file: Arc<ConfigFile>,
         status: &Arc<Status>,
@@ -45,7 +46,10 @@ impl Examiner {
         })
     }
 
-    /// Blocks on files and DNS.
+    /// Rereads the configuration, and tests what a restart or a failover would need. The result has
+    /// the settings of the next start or the fault that would prevent that start, the changes that
+    /// no check covers, and any reason why this member could not vote or lead. Blocks on files and
+    /// DNS.
     pub(crate) fn examine(&self) -> NextStart {
         let running = self.file.in_force();
         let position = self.member.position();
@@ -82,6 +86,7 @@ impl Examiner {
         }
     }
 
+    /// Rereads zoo.cfg. Fails if the file is invalid, or no longer describes this member.
     fn read(&self, running: &Config) -> Result<Config, Finding> {
         let (next, _) = self.file.read().map_err(cannot_start)?;
         if next.member_id() != running.member_id() || next.own_line().is_none() {
@@ -97,7 +102,10 @@ impl Examiner {
         then.total_bytes < now.total_bytes && then.tree.limit() < now.tree.used()
     }
 
-    /// Prepares a start, without its data. Adds to `doubts` what may or may not do harm.
+    /// Does what a start with `next` would do before loading the data: checks the settings, tries
+    /// the directories, and loads the certificates and the SASL logins. Returns the settings for
+    /// connections between members, or the first fault. Adds to `doubts` what may or may not do
+    /// harm.
     fn prepare_start(&self, next: &Config, doubts: &mut Vec<String>) -> NextSettings {
         let found = findings::check_with(next, &self.contexts);
         // `CannotJoin` is a guess about the other members, whom the probes ask.

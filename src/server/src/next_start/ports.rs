@@ -35,6 +35,11 @@ impl<'a> OwnPorts<'a> {
 
     /// Fails if `next` needs a port that it could not open. Returns the keys of the ports that stay
     /// in doubt.
+    ///
+    /// Each service port of `next` is bound briefly. A port that this process holds counts as free,
+    /// but is in doubt if the address widens to a wildcard. An AdminServer port that cannot be
+    /// bound is only in doubt, because a member starts without that port. Two settings with the
+    /// same port always fail.
     pub(super) fn try_next(&self, next: &Config) -> Result<Vec<&'static str>, Finding> {
         let mut held = service_ports(self.running, self.line);
         let mut wanted = service_ports(next, next.own_line());
@@ -82,6 +87,9 @@ impl<'a> OwnPorts<'a> {
     }
 
     /// Whether this voter could not open its quorum port after `leader` has stopped.
+    ///
+    /// That is so if the port is in use at all of the voter's addresses. A port that the leader, or
+    /// this server's observer master, holds now does not count, because a failover frees that port.
     pub(super) fn is_quorum_port_taken(&self, leader: ServerId) -> bool {
         let own = self
             .line
@@ -104,6 +112,7 @@ impl<'a> OwnPorts<'a> {
         })
     }
 
+    /// Whether two addresses need the same port, so that only one of them can be bound.
     fn overlap(&self, one: &ListenAddress, other: &ListenAddress) -> bool {
         let resolved = |at| Some(resolve(at, self.running.preferred_family).ok()?.preferred);
         let is_same_port = one.port != 0 && one.port == other.port;
@@ -111,8 +120,8 @@ impl<'a> OwnPorts<'a> {
         is_same_port && (has_wildcard || resolved(one) == resolved(other))
     }
 
-    /// As in a start, the other address family is enough if this machine lacks the preferred
-    /// address.
+    /// Tests whether `address` can be bound. As in a start, the other address family is enough if
+    /// this machine lacks the preferred address.
     fn bind(&self, address: &ListenAddress) -> io::Result<()> {
         let both = resolve(address, self.running.preferred_family).map_err(io::Error::other)?;
         match (bind_briefly(both.preferred), both.other) {
@@ -158,6 +167,7 @@ fn service_ports(config: &Config, line: Option<&ServerLine>) -> Vec<Port> {
         .collect()
 }
 
+/// The election, quorum and observer master ports of this member, at each of its addresses.
 fn member_ports(config: &Config) -> Vec<Port> {
     let mut ports = Vec::new();
     for at in config.own_line().iter().flat_map(|line| &line.addresses) {

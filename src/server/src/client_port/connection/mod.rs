@@ -57,6 +57,7 @@ pub(crate) fn free_thread_buffers() {
     connection::free_spare_buffer();
 }
 
+/// The state of the task that serves one client connection.
 struct Connection {
     socket: Socket,
     client: Arc<Client>,
@@ -169,8 +170,9 @@ impl Connection {
         }
     }
 
-    /// The task's loop: flush the output, wait until flow control lets the next request run, and
-    /// handle one batch.
+    /// Runs the connection's loop: flushes the output, waits until flow control lets the next
+    /// request run, and handles one batch. Yields to the thread's other connections after
+    /// `STEPS_PER_POLL` reads or batches. Ready once the connection has ended.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let mut steps_left = STEPS_PER_POLL;
         loop {
@@ -281,6 +283,8 @@ impl Connection {
         }
     }
 
+    /// Retries a session handshake that has to wait, and runs the timer for the handshake's
+    /// deadline. Ready once no handshake is waiting.
     #[cold]
     fn poll_handshake(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let pending = self.client.state().waiting_handshake();
@@ -299,6 +303,7 @@ impl Connection {
         Poll::Ready(())
     }
 
+    /// Whether the receive buffer has enough bytes to be handled.
     fn has_request(&self) -> bool {
         self.receive_buffer.len() >= self.wanted.max(1)
     }
@@ -308,6 +313,7 @@ impl Connection {
         self.wanted > READ_AHEAD_BYTES && !self.pacer.has_input_permit()
     }
 
+    /// Queues the connection for the memory that its next, large request needs.
     fn wait_for_memory(&mut self) {
         let blocked = Blocked::InputMemory { bytes: self.wanted };
         self.client.set_blocked(blocked);
@@ -317,6 +323,7 @@ impl Connection {
             .wait_for(Some(blocked), limits, self.receive_buffer.len());
     }
 
+    /// Prepares to receive a large request, once the memory for that request is reserved.
     fn begin_transfer(&mut self) {
         self.client.begin_transfer();
         self.record_wait(None);
@@ -325,7 +332,8 @@ impl Connection {
         self.charge_receive_buffer();
     }
 
-    /// Begins or ends a wait that no batch runs into, for the slow log.
+    /// Records for the slow log that a wait begins, or with `None` that the wait has ended. This is
+    /// for waits outside of a batch of requests.
     fn record_wait(&self, blocked: Option<Blocked>) {
         let limits = &self.pipeline.connections().limits;
         let state = &mut self.client.state();
@@ -338,7 +346,9 @@ impl Connection {
         self.handle(&receive_buffer);
     }
 
-    /// Reads once and handles the input. Returns `Break` at EOF.
+    /// Reads once, and handles the input if that completes a request. Returns `Break` at EOF or
+    /// after an error. With an empty receive buffer, the input is handled in the thread's scratch
+    /// buffer, and only the rest is copied.
     fn read(&mut self, cx: &mut Context<'_>) -> Poll<ControlFlow<()>> {
         with_scratch(|scratch| {
             let bytes_max = self
@@ -403,6 +413,8 @@ impl Connection {
         }
     }
 
+    /// Charges the receive buffer to the input budget, unless the permit for a large request
+    /// already covers the buffer.
     fn charge_receive_buffer(&mut self) {
         let is_reserved = self.pacer.has_input_permit();
         let bytes = if is_reserved {
@@ -413,6 +425,11 @@ impl Connection {
         self.charge.resize_in_steps(bytes);
     }
 
+    /// Handles `input`, which must include all bytes that were in the receive buffer.
+    ///
+    /// On a new connection the input may be a four-letter command, which runs here or on a pool.
+    /// Otherwise the pipeline takes one batch of requests. The remaining bytes go back into the
+    /// receive buffer, and the pacer learns what blocks them, if anything.
     fn handle(&mut self, input: &[u8]) {
         if self.client.phase() == Phase::New {
             match self.commands.detect(input) {
