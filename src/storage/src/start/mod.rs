@@ -284,8 +284,8 @@ fn update_record(view: &mut View) -> Result<(), StorageError> {
         })?;
     }
 
-    // The commit mark belongs to other files. It is removed before `take_over_from_java` erases the sign that
-    // Java has run.
+    // The commit mark belongs to other files. The mark is removed before `take_over_from_java`
+    // erases the sign that Java has run.
     if view.has_unknown_snapshot || view.epochs.has_java_run() {
         view.epochs.forget_committed()?;
     }
