@@ -46,26 +46,28 @@ pub(crate) fn is_valid_name(name: &str) -> bool {
 }
 
 fn attribute(input: &[u8]) -> Option<&[u8]> {
-    let (kind, rest) = run(blanks(input), |b| b.is_ascii_alphanumeric() || *b == b'.');
+    let (kind, rest) = split_while(skip_blanks(input), |b| {
+        b.is_ascii_alphanumeric() || *b == b'.'
+    });
     if !is_object_identifier(kind) && !is_keyword(kind) {
         return None;
     }
 
-    let rest = match blanks(blanks(rest).strip_prefix(b"=")?) {
+    let rest = match skip_blanks(skip_blanks(rest).strip_prefix(b"=")?) {
         [b'#', value @ ..] => encoded(value)?,
         [b'"', value @ ..] => quoted(value)?,
         value => plain(value)?,
     };
-    Some(blanks(rest))
+    Some(skip_blanks(rest))
 }
 
 /// Splits off the longest prefix whose bytes satisfy `belongs`.
-fn run(input: &[u8], belongs: impl Fn(&u8) -> bool) -> (&[u8], &[u8]) {
+fn split_while(input: &[u8], belongs: impl Fn(&u8) -> bool) -> (&[u8], &[u8]) {
     input.split_at(input.iter().take_while(|byte| belongs(byte)).count())
 }
 
-fn blanks(input: &[u8]) -> &[u8] {
-    run(input, |byte| matches!(byte, b' ' | b'\n' | b'\r')).1
+fn skip_blanks(input: &[u8]) -> &[u8] {
+    split_while(input, |byte| matches!(byte, b' ' | b'\n' | b'\r')).1
 }
 
 fn is_keyword(word: &[u8]) -> bool {
@@ -95,7 +97,7 @@ fn is_object_identifier(word: &[u8]) -> bool {
 
 /// Consumes a hex-encoded BER value: a single element with a correct length.
 fn encoded(input: &[u8]) -> Option<&[u8]> {
-    let (hex, rest) = run(input, u8::is_ascii_hexdigit);
+    let (hex, rest) = split_while(input, u8::is_ascii_hexdigit);
     let digit = |at: usize| Some(char::from(*hex.get(at)?).to_digit(16)? as usize);
     let byte = |at: usize| Some(digit(2 * at)? << 4 | digit(2 * at + 1)?);
 

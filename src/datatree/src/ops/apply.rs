@@ -28,20 +28,21 @@ pub fn apply<'a>(
     let applied = apply_one(&mut cx, header.op, &mut body)?;
 
     let logged: Option<TxnDigest> = jute::read(&mut body).ok();
-    let digest = logged.map(|logged| tree.without_drift(logged, || created(header.op, &applied)));
+    let digest =
+        logged.map(|logged| tree.without_drift(logged, || created_paths(header.op, &applied)));
     tree.finish_txn(header.zxid, digest);
     Ok((header, applied))
 }
 
 /// The paths that the operations `create` and `create2` of a transaction have created.
-fn created<'a>(op: OpCode, applied: &'a Applied<'_>) -> Vec<&'a str> {
+fn created_paths<'a>(op: OpCode, applied: &'a Applied<'_>) -> Vec<&'a str> {
     match (op, applied) {
         (OpCode::CREATE | OpCode::CREATE2, Applied::Path(path) | Applied::PathStat(path, _)) => {
             vec![path.or_empty()]
         }
         (_, Applied::Multi(parts)) => parts
             .iter()
-            .flat_map(|(op, part)| created(*op, part))
+            .flat_map(|(op, part)| created_paths(*op, part))
             .collect(),
         _ => Vec::new(),
     }

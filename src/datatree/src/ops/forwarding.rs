@@ -3,7 +3,7 @@
 use proto::Acl;
 use proto::client::{CreateRequest, SetAclRequest};
 
-use super::multi::{self, MultiOp};
+use super::multi::{self, Dialect, MultiOp};
 use super::{Write, keeper};
 use crate::auth::{Id, scheme};
 
@@ -31,9 +31,9 @@ impl Forwarding {
         let mut is_extended = keeper::covers(op.code());
         let weight = match op {
             Write::Multi => {
-                let parts = multi::decode(body, true).unwrap_or_default();
+                let parts = multi::decode(body, Dialect::Extended).unwrap_or_default();
                 is_extended = multi::is_extended(&parts);
-                let weights = parts.iter().map(|part| of_part(part, ids));
+                let weights = parts.iter().map(|part| part_weight(part, ids));
                 weights.sum::<usize>() + parts.len().min(PARTS_MAX) * PART_WEIGHT
             }
             // A raise copies the data or the ACL, which may fill a transaction too.
@@ -45,9 +45,9 @@ impl Forwarding {
             | Write::CreateContainer
             | Write::CreateTtl
             | Write::CreateIfNotExists => jute::from_slice::<CreateRequest<'_>>(body)
-                .map_or(0, |r| expanded(r.acl.as_deref(), ids)),
+                .map_or(0, |r| expanded_acl_bytes(r.acl.as_deref(), ids)),
             Write::SetAcl => jute::from_slice::<SetAclRequest<'_>>(body)
-                .map_or(0, |r| expanded(r.acl.as_deref(), ids)),
+                .map_or(0, |r| expanded_acl_bytes(r.acl.as_deref(), ids)),
             _ => 0,
         };
 
@@ -58,11 +58,11 @@ impl Forwarding {
     }
 }
 
-fn of_part(part: &MultiOp<'_>, ids: &[Id]) -> usize {
+fn part_weight(part: &MultiOp<'_>, ids: &[Id]) -> usize {
     match part {
         MultiOp::Create(_, r, _)
         | MultiOp::Extended(keeper::ExtendedRequest::CreateIfNotExists(r)) => {
-            expanded(r.acl.as_deref(), ids)
+            expanded_acl_bytes(r.acl.as_deref(), ids)
         }
         MultiOp::Extended(keeper::ExtendedRequest::RemoveRecursive(_)) => REMOVAL_WEIGHT,
         MultiOp::Delete(_) | MultiOp::SetData(_) | MultiOp::Check(_) | MultiOp::Extended(_) => 0,
@@ -70,7 +70,7 @@ fn of_part(part: &MultiOp<'_>, ids: &[Id]) -> usize {
 }
 
 /// The size of the entries that the `auth` entries of an ACL expand to.
-fn expanded(acl: Option<&[Acl<'_>]>, ids: &[Id]) -> usize {
+fn expanded_acl_bytes(acl: Option<&[Acl<'_>]>, ids: &[Id]) -> usize {
     let bytes = |id: &Id| size_of::<Id>() + id.scheme.len() + id.id.len();
     let is_auth = |entry: &&Acl<'_>| entry.id.scheme == scheme::AUTH;
     match acl.unwrap_or_default().iter().filter(is_auth).count() {

@@ -5,7 +5,7 @@ use proto::OpCode;
 use proto::client::CreateRequest;
 
 use super::create::is_ephemeral;
-use super::multi::{self, MultiOp};
+use super::multi::{self, Dialect, MultiOp};
 use super::{Write, keeper};
 
 /// Whether a request creates an ephemeral. False for a malformed request, which is rejected later.
@@ -15,9 +15,8 @@ pub fn needs_global_session(op: Write, body: &[u8]) -> bool {
             jute::from_slice::<CreateRequest<'_>>(body)
                 .is_ok_and(|request| is_ephemeral(request.flags))
         }
-        Write::Multi => {
-            multi::decode(body, true).is_ok_and(|requests| requests.iter().any(makes_ephemeral))
-        }
+        Write::Multi => multi::decode(body, Dialect::Extended)
+            .is_ok_and(|requests| requests.iter().any(makes_ephemeral)),
         Write::CreateContainer
         | Write::CreateTtl
         | Write::Delete

@@ -108,7 +108,7 @@ pub struct LogRateLimit {
 impl LogRateLimit {
     /// Whether `pause` has passed since the last warning. If so, starts the next pause. Tolerates
     /// the wall clock going backwards.
-    fn is_due(&self, now: WallTime, pause: Duration) -> bool {
+    fn admit(&self, now: WallTime, pause: Duration) -> bool {
         let is_due = now.abs_diff(self.logged_at.load(Ordering::Relaxed)) >= pause;
         if is_due {
             self.logged_at.store(now, Ordering::Relaxed);
@@ -131,7 +131,7 @@ impl Rules {
     /// Exceeding a soft limit only logs a rate-limited warning.
     fn warn_of_soft_quota(&self, path: &str, exceeded: &Exceeded, now: WallTime) {
         const PAUSE: Duration = Duration::from_secs(1);
-        if self.quota_warnings.is_due(now, PAUSE) {
+        if self.quota_warnings.admit(now, PAUSE) {
             tracing::warn!("{}", exceeded.message(path));
         }
     }
@@ -146,7 +146,7 @@ const LIMIT_EXCEEDED: ErrorCode = ErrorCode::MARSHALLING_ERROR;
 /// same large ACL.
 #[derive(Debug, Default)]
 pub struct WorkMeter {
-    times: Cell<usize>,
+    work: Cell<usize>,
     /// The total weight of the ACLs that a read has checked, plus the number of identities for each
     /// check.
     entries: Cell<usize>,
@@ -212,9 +212,9 @@ impl WorkMeter {
 
     /// Charges work. Fails only if the limit was already exceeded before this call, so the first
     /// operation may be arbitrarily large.
-    fn charge(&self, times: usize) -> Result<(), ErrorCode> {
-        let before = self.times.get();
-        self.times.set(before + times);
+    fn charge(&self, work: usize) -> Result<(), ErrorCode> {
+        let before = self.work.get();
+        self.work.set(before + work);
         if before > WORK_MAX {
             Err(LIMIT_EXCEEDED)
         } else {

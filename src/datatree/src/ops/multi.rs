@@ -37,13 +37,21 @@ impl MultiOp<'_> {
     }
 }
 
+/// Which operations a multi may contain.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Dialect {
+    /// Only the operations that Java accepts.
+    ZooKeeper,
+    /// ClickHouse Keeper's operations too.
+    Extended,
+}
+
 /// Approximate size of one operation.
 const PART_BYTES: usize = 128;
 
 /// Decodes the operations up to the end marker. Anything that Java's decoder rejects fails the
-/// whole request, and the first such problem determines the error. `extended` also accepts
-/// ClickHouse Keeper's operations.
-pub(super) fn decode(body: &[u8], extended: bool) -> Result<Vec<MultiOp<'_>>, Refusal> {
+/// whole request, and the first such problem determines the error.
+pub(super) fn decode(body: &[u8], dialect: Dialect) -> Result<Vec<MultiOp<'_>>, Refusal> {
     let mut rest = body;
     let mut requests = Vec::with_capacity(body.len() / PART_BYTES);
     let mut reads = false;
@@ -94,10 +102,12 @@ pub(super) fn decode(body: &[u8], extended: bool) -> Result<Vec<MultiOp<'_>>, Re
             OpCode::DELETE => MultiOp::Delete(jute::read(&mut rest)?),
             OpCode::SET_DATA => MultiOp::SetData(jute::read(&mut rest)?),
             OpCode::CHECK => MultiOp::Check(jute::read(&mut rest)?),
-            op if extended => match keeper::ExtendedRequest::read(op, &mut rest)? {
-                Some(request) => MultiOp::Extended(request),
-                None => return Err(Refusal::Undecodable),
-            },
+            op if dialect == Dialect::Extended => {
+                match keeper::ExtendedRequest::read(op, &mut rest)? {
+                    Some(request) => MultiOp::Extended(request),
+                    None => return Err(Refusal::Undecodable),
+                }
+            }
             _ => return Err(Refusal::Undecodable),
         };
 
@@ -116,7 +126,7 @@ pub(super) fn is_extended(requests: &[MultiOp<'_>]) -> bool {
 /// Whether the path of any operation of a multi request matches.
 pub fn any_path(body: &[u8], matches: impl Fn(&str) -> bool) -> bool {
     let has_match = |request: &MultiOp<'_>| request.path().as_str().is_some_and(&matches);
-    decode(body, true).is_ok_and(|requests| requests.iter().any(has_match))
+    decode(body, Dialect::Extended).is_ok_and(|requests| requests.iter().any(has_match))
 }
 
 /// Whether a multi can only free space: all its operations are deletes or checks.
@@ -285,14 +295,14 @@ pub(super) fn apply<'a>(
     // A sub-transaction is at least eight bytes.
     let mut results = Vec::with_capacity((count.max(0) as usize).min(body.len() / 8));
 
-    let mut behind = false;
+    let mut is_after_failure = false;
     for _ in 0..count {
         let (op, mut record) = read_part(body)?;
-        behind |= op == OpCode::ERROR;
+        is_after_failure |= op == OpCode::ERROR;
         if !failed || op == OpCode::ERROR {
             results.push((op, apply_one(cx, op, &mut record)?));
         } else {
-            let code = if behind {
+            let code = if is_after_failure {
                 ErrorCode::RUNTIME_INCONSISTENCY
             } else {
                 ErrorCode::OK
@@ -378,7 +388,7 @@ mod tests {
         let mut body = Vec::new();
         parts.iter().for_each(|part| part(&mut body));
         put(&mut body, &MultiHeader::END);
-        match decode(&body, false) {
+        match decode(&body, Dialect::ZooKeeper) {
             Err(Refusal::Undecodable) => true,
             Err(Refusal::UndecodableEarly) => false,
             _ => panic!("it is refused"),

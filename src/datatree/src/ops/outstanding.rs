@@ -318,7 +318,7 @@ impl Pending {
                     _ => drop(entry.remove()),
                 }
             }
-            self.forget(number, outstanding);
+            self.retire(number, outstanding);
         }
     }
 
@@ -332,7 +332,7 @@ impl Pending {
             if let Ok(entry) = self.newest.find_entry(outstanding.hash, |n| *n == number) {
                 entry.remove();
             }
-            self.forget(number, outstanding);
+            self.retire(number, outstanding);
         }
 
         assert!(
@@ -389,7 +389,7 @@ impl Pending {
         )
     }
 
-    fn forget(&mut self, number: u64, outstanding: OutstandingChange) {
+    fn retire(&mut self, number: u64, outstanding: OutstandingChange) {
         self.count_ephemeral(outstanding.zxid, &outstanding.path, &outstanding.node, -1);
         if let Some(owner) = outstanding.node.ephemeral_session() {
             self.ephemerals.remove(&(owner, number));
@@ -444,7 +444,7 @@ impl Pending {
 
         let mut paths = Vec::new();
         let mut bytes = 0;
-        for id in tree.from(tree.find(top).filter(is_few)?) {
+        for id in tree.subtree(tree.find(top).filter(is_few)?) {
             let path = tree.path_of(id);
             bytes += path.len();
             if bytes > bytes_max || self.latest_change(self.hash(&path), &path).is_some() {
@@ -496,7 +496,7 @@ impl Pending {
             return None;
         }
 
-        let stored = id.into_iter().flat_map(|id| tree.from(id));
+        let stored = id.into_iter().flat_map(|id| tree.subtree(id));
         let stored = stored.filter(|id| !gone.contains(id));
         let stored = stored.map(|id| tree.path_of(id));
 

@@ -198,7 +198,11 @@ pub fn rebuild_quota_index(tree: &mut Tree) {
         return;
     };
     let is_limits = |id: &NodeId| tree.node(*id).name() == crate::tree::quota::LIMITS_NODE;
-    let paths = Vec::from_iter(tree.from(root).filter(is_limits).map(|id| tree.path_of(id)));
+    let paths = Vec::from_iter(
+        tree.subtree(root)
+            .filter(is_limits)
+            .map(|id| tree.path_of(id)),
+    );
     for path in paths {
         if let Some(limited) = limited_path(&path) {
             tree.quotas.mark(limited);

@@ -59,9 +59,9 @@ pub(super) fn check(
     }
 
     match request.number {
-        Number::Counter => counter(ctx, path, node, target, out),
-        Number::DataVersion => data_version(ctx, path, node, target, out),
-        Number::AclVersion => Ok(acl_version(ctx, path, node, target, out)),
+        Number::Counter => raise_counter(ctx, path, node, target, out),
+        Number::DataVersion => raise_data_version(ctx, path, node, target, out),
+        Number::AclVersion => Ok(raise_acl_version(ctx, path, node, target, out)),
     }
 }
 
@@ -73,7 +73,7 @@ fn permissions(number: Number) -> &'static [i32] {
     }
 }
 
-fn counter(
+fn raise_counter(
     ctx: &mut WriteContext<'_>,
     path: &str,
     mut node: ChangeRecord,
@@ -116,7 +116,7 @@ fn counter(
     Ok(OpCode::MULTI)
 }
 
-fn data_version(
+fn raise_data_version(
     ctx: &mut WriteContext<'_>,
     path: &str,
     mut node: ChangeRecord,
@@ -136,7 +136,7 @@ fn data_version(
     Ok(OpCode::SET_DATA)
 }
 
-fn acl_version(
+fn raise_acl_version(
     ctx: &mut WriteContext<'_>,
     path: &str,
     mut node: ChangeRecord,

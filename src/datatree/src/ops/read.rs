@@ -48,7 +48,7 @@ fn dispatch(
     match op {
         Read::GetData => {
             let request: GetDataRequest<'_> = from_slice(body)?;
-            let stat = data(ctx, required(&request.path)?, out)?;
+            let stat = put_data(ctx, required(&request.path)?, out)?;
             if request.watch {
                 ctx.watch(request.path.or_empty(), Modes::DATA)?;
             }
@@ -101,7 +101,7 @@ fn dispatch(
             put(out, &(ctx.tree.below(id).nodes as i32 + root));
             Ok(())
         }
-        Read::GetChildrenPage => page(ctx, &from_slice(body)?, out),
+        Read::GetChildrenPage => put_page(ctx, &from_slice(body)?, out),
         Read::FilteredList => keeper::filtered(ctx, &from_slice(body)?, out),
         Read::ListWithStatsAndData => keeper::with_stats_and_data(ctx, &from_slice(body)?, out),
         Read::ListRecursive => keeper::recursive(ctx, &from_slice(body)?, out),
@@ -160,7 +160,7 @@ pub fn estimate_response_bytes(tree: &Tree, op: Read, body: &[u8], ids: &[Id]) -
         Read::Exists | Read::GetData if at_most <= SMALL_NODE_BYTES => at_most,
         Read::Exists => found().map_or(0, |(_, _, check)| check),
         Read::GetData => found().map_or(0, |(_, node, check)| check + node.data_len()),
-        Read::FilteredList if keeper::looks_at_children(body) => LONG_READ_BYTES,
+        Read::FilteredList if keeper::visits_every_child(body) => LONG_READ_BYTES,
         Read::GetChildren | Read::GetChildren2 | Read::FilteredList => {
             found().map_or(0, |(id, _, check)| check + tree.listing_bytes(id))
         }
@@ -196,7 +196,7 @@ pub fn put_stat(out: &mut Vec<u8>, stat: &Stat) {
     out.extend_from_slice(&stat.to_bytes());
 }
 
-fn data(ctx: &mut ReadContext<'_>, path: &str, out: &mut Vec<u8>) -> Result<Stat, ErrorCode> {
+fn put_data(ctx: &mut ReadContext<'_>, path: &str, out: &mut Vec<u8>) -> Result<Stat, ErrorCode> {
     let Some(node) = ctx.tree.get(path) else {
         let data = keeper::data(ctx, path).ok_or(ErrorCode::NO_NODE)?;
         put(out, &jute::Buffer::from(&data[..]));
@@ -289,7 +289,7 @@ pub(super) fn children(
 const PAGE_NAMES_MAX: usize = 10_000;
 const PAGE_BYTES_MAX: usize = 512 << 10;
 
-fn page(
+fn put_page(
     ctx: &ReadContext<'_>,
     request: &GetChildrenPageRequest<'_>,
     out: &mut Vec<u8>,
@@ -406,6 +406,9 @@ pub(super) fn refuse_multi_read(ctx: &ReadContext<'_>, key: &str) -> ErrorCode {
 /// Size of the length prefix of data and lists.
 const COUNT_BYTES: usize = 4;
 
+/// The reads in ZooKeeper's multiRead set no watch, whatever the request says.
+const NO_WATCH: bool = false;
+
 fn multi_read(ctx: &mut ReadContext<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), ErrorCode> {
     if ctx.is_extended.load(Ordering::Relaxed) {
         return keeper::multi_read(ctx, body, out);
@@ -424,8 +427,8 @@ fn multi_read(ctx: &mut ReadContext<'_>, body: &[u8], out: &mut Vec<u8>) -> Resu
         put(out, &MultiHeader::success(op));
         let value_at = out.len() + ctx.shared.bytes() + COUNT_BYTES;
         let outcome = match op {
-            OpCode::GET_DATA => data(ctx, path.or_empty(), out).map(Some),
-            _ => children(ctx, path.or_empty(), false, out).map(|_| None),
+            OpCode::GET_DATA => put_data(ctx, path.or_empty(), out).map(Some),
+            _ => children(ctx, path.or_empty(), NO_WATCH, out).map(|_| None),
         };
 
         let outcome = outcome.map(|stat| {
@@ -436,7 +439,7 @@ fn multi_read(ctx: &mut ReadContext<'_>, body: &[u8], out: &mut Vec<u8>) -> Resu
         });
 
         if let Err(err) = outcome {
-            // `data` and `children` fail before they share a value.
+            // `put_data` and `children` fail before they share a value.
             out.truncate(start);
             put(out, &MultiHeader::failure(err));
             put(out, &ErrorResponse { err });

@@ -118,7 +118,7 @@ pub(super) fn check(ctx: &mut WriteContext<'_>, record: &[u8]) -> Result<(), Err
     }
 
     limit.account.count_refusal();
-    if limit.log.is_due(ctx.time, LOG_PAUSE) {
+    if limit.log.admit(ctx.time, LOG_PAUSE) {
         tracing::error!(
             session = %ctx.session,
             path = ?leading_path(record),

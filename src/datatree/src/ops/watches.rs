@@ -74,7 +74,7 @@ pub(super) fn set(
     for path in paths(&request.data_watches)? {
         let path = super::required(path)?;
         match ctx.tree.get(path) {
-            None => catch_up(events, EventType::NODE_DELETED, path),
+            None => put_missed_event(events, EventType::NODE_DELETED, path),
             Some(node) if node.mzxid > since => {
                 notify_reader(ctx, node, events, EventType::NODE_DATA_CHANGED, path)?;
             }
@@ -95,7 +95,7 @@ pub(super) fn set(
     for path in paths(&request.child_watches)? {
         let path = super::required(path)?;
         match ctx.tree.get(path) {
-            None => catch_up(events, EventType::NODE_DELETED, path),
+            None => put_missed_event(events, EventType::NODE_DELETED, path),
             Some(node) if node.pzxid() > since => {
                 notify_reader(ctx, node, events, EventType::NODE_CHILDREN_CHANGED, path)?;
             }
@@ -122,7 +122,7 @@ fn notify_reader(
     path: &str,
 ) -> Result<(), ErrorCode> {
     match ctx.allow(node, perm::READ) {
-        Ok(()) => catch_up(events, kind, path),
+        Ok(()) => put_missed_event(events, kind, path),
         Err(ErrorCode::NO_AUTH) => {}
         Err(_) => return Err(ErrorCode::QUOTA_EXCEEDED),
     }
@@ -133,7 +133,7 @@ fn paths<'a, 'b>(list: &'a Option<Vec<Text<'b>>>) -> Result<&'a [Text<'b>], Erro
     list.as_deref().ok_or(ErrorCode::MARSHALLING_ERROR)
 }
 
-fn catch_up(events: &mut Vec<u8>, kind: EventType, path: &str) {
+fn put_missed_event(events: &mut Vec<u8>, kind: EventType, path: &str) {
     put_event(events, Zxid::NONE, kind, path);
 }
 

@@ -119,7 +119,12 @@ fn check(
         Write::SetAcl => set_acl::check(ctx, &jute::from_slice(body)?, out),
         Write::Raise => raise::check(ctx, &jute::from_slice(body)?, out),
         Write::Multi => {
-            let request = multi::decode(body, ctx.rules.extensions.are_served())?;
+            let dialect = if ctx.rules.extensions.are_served() {
+                multi::Dialect::Extended
+            } else {
+                multi::Dialect::ZooKeeper
+            };
+            let request = multi::decode(body, dialect)?;
             *is_extended = multi::is_extended(&request);
             multi::check(ctx, &request, out)
         }

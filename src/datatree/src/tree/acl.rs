@@ -106,9 +106,9 @@ impl AclTable {
     }
 
     /// Interns the ACL, increments the reference count and returns the id.
-    pub(super) fn take(&mut self, list: AclList) -> u32 {
+    pub(super) fn acquire(&mut self, list: AclList) -> u32 {
         if let Some(id) = self.id_of(&list) {
-            self.take_id(id);
+            self.acquire_id(id);
             return id;
         }
 
@@ -154,7 +154,7 @@ impl AclTable {
     }
 
     /// Increments the reference count of an id, and returns whether the id exists.
-    pub(super) fn take_id(&mut self, id: u32) -> bool {
+    pub(super) fn acquire_id(&mut self, id: u32) -> bool {
         let Some(Some(slot)) = self.slots.get_mut(id as usize) else {
             return false;
         };
@@ -238,16 +238,16 @@ mod tests {
     #[test]
     fn acl_id_is_stable_while_referenced() {
         let mut table = AclTable::default();
-        let a = table.take(list("a"));
-        let b = table.take(list("b"));
-        assert_eq!((table.take(list("a")), table.by_list.len()), (a, 3));
+        let a = table.acquire(list("a"));
+        let b = table.acquire(list("b"));
+        assert_eq!((table.acquire(list("a")), table.by_list.len()), (a, 3));
         table.release(a);
-        assert_eq!(table.take(list("a")), a);
+        assert_eq!(table.acquire(list("a")), a);
         table.release(a);
         table.release(a);
         assert_eq!((table.find(a), table.by_list.len()), (None, 2));
-        assert_eq!(table.take(list("c")), a);
-        assert_eq!(table.take(list("b")), b);
+        assert_eq!(table.acquire(list("c")), a);
+        assert_eq!(table.acquire(list("b")), b);
     }
 
     /// If id 0 were reused for another ACL, nodes with that ACL would be open to everyone.
@@ -258,8 +258,8 @@ mod tests {
         for _ in 0..3 {
             table.release(OPEN);
         }
-        assert_ne!(table.take(list("a")), OPEN);
-        assert_eq!(table.take(open), OPEN);
+        assert_ne!(table.acquire(list("a")), OPEN);
+        assert_eq!(table.acquire(open), OPEN);
     }
 
     #[test]
@@ -267,9 +267,9 @@ mod tests {
         let mut table = AclTable::default();
         table.restore(1, list("a"));
         table.restore(2, list("a"));
-        assert!(table.take_id(2));
+        assert!(table.acquire_id(2));
         table.finish_restore();
-        assert_eq!(table.take(list("a")), 2);
+        assert_eq!(table.acquire(list("a")), 2);
         table.release(2);
         table.release(2);
         assert_eq!(table.by_list.len(), 1);

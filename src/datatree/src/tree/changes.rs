@@ -237,7 +237,7 @@ impl Tree {
         let end = self.slab.slot_count().min(from.saturating_add(count));
         for id in (from..end).map(NodeId) {
             if self.slab.get(id).is_live() {
-                self.mark(id);
+                self.mark_dirty(id);
             }
         }
 
@@ -252,7 +252,7 @@ impl Tree {
     }
 
     /// Marks a node dirty. Call before modifying the node.
-    pub(super) fn mark(&mut self, id: NodeId) {
+    pub(super) fn mark_dirty(&mut self, id: NodeId) {
         let generation = self.changes.generation;
         if !self.slab.get(id).has_changed(generation) {
             self.save(id);

@@ -43,7 +43,7 @@ impl Cursor {
         while self.next < self.end && more {
             let mut id = NodeId(self.next);
             self.unvisited.clear();
-            while self.is_due(tree, id) {
+            while self.needs_visit(tree, id) {
                 self.unvisited.push(id);
                 if id == NodeId::ROOT {
                     break;
@@ -70,7 +70,7 @@ impl Cursor {
         self.next < self.end
     }
 
-    fn is_due(&self, tree: &Tree, id: NodeId) -> bool {
+    fn needs_visit(&self, tree: &Tree, id: NodeId) -> bool {
         let node = tree.slab.get(id);
         let was_visited = |word: &u64| word >> (id.0 % 64) & 1 == 1;
         let existed = node.is_live() && (node.czxid <= self.as_of || id == NodeId::ROOT);

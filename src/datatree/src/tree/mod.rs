@@ -186,7 +186,7 @@ impl Tree {
         let id = tree.slab.insert(root);
         assert_eq!(id, NodeId::ROOT);
         tree.rehash(id);
-        tree.mark(id);
+        tree.mark_dirty(id);
         tree
     }
 
@@ -339,7 +339,7 @@ impl Tree {
     }
 
     /// Iterates over a subtree in pre-order.
-    pub fn from(&self, top: NodeId) -> impl Iterator<Item = NodeId> {
+    pub fn subtree(&self, top: NodeId) -> impl Iterator<Item = NodeId> {
         let next_of = move |id: &NodeId| {
             let mut at = *id;
             let mut next = self.children(*id).next;
@@ -532,12 +532,12 @@ impl Tree {
         node.ctime = new.time;
         node.mtime = new.time;
         node.owner = new.kind.owner();
-        node.acl = self.acls.take(new.acl);
+        node.acl = self.acls.acquire(new.acl);
 
         let id = self.insert(parent, new.path, node);
         self.rehash(id);
         self.raise_cversion(parent, new.parent_cversion, new.zxid);
-        self.mark(id);
+        self.mark_dirty(id);
         Ok(id)
     }
 
@@ -559,7 +559,7 @@ impl Tree {
         // An image in progress must get the node and its parent as they were, so both are saved
         // before any change.
         self.save(id);
-        self.mark(self.slab.get(id).parent);
+        self.mark_dirty(self.slab.get(id).parent);
 
         self.index.remove(hash, id);
         let node = self.slab.remove(id);
@@ -589,7 +589,7 @@ impl Tree {
         dir.pzxid = dir.pzxid.max(zxid);
         dir.listing.take();
 
-        self.resize(node.parent, -1, -(node.data_len() as i64));
+        self.adjust_descendants(node.parent, -1, -(node.data_len() as i64));
         self.rehash(node.parent);
         self.acls.release(node.acl);
 
@@ -627,7 +627,7 @@ impl Tree {
     pub(crate) fn delete_missing_child(&mut self, path: &str, zxid: Zxid) {
         let parent = path::split(path).and_then(|(parent, _)| self.find(parent));
         if let Some(parent) = parent.filter(|id| self.slab.get(*id).pzxid() < zxid) {
-            self.mark(parent);
+            self.mark_dirty(parent);
             self.ensure_dir(parent);
             self.dir_mut(parent).pzxid = zxid;
             self.rehash(parent);
@@ -657,7 +657,7 @@ impl Tree {
     }
 
     fn put_data(&mut self, id: NodeId, data: Option<&[u8]>) {
-        self.mark(id);
+        self.mark_dirty(id);
         let node = self.slab.get_mut(id);
         let old = node.data_len();
         node.set_data(data);
@@ -670,14 +670,14 @@ impl Tree {
             self.node_bytes -= size_class::allocated(name_len + old);
             self.longest_data = self.longest_data.max(new);
             self.bytes = self.bytes + new as u64 - old as u64;
-            self.resize(parent, 0, new as i64 - old as i64);
+            self.adjust_descendants(parent, 0, new as i64 - old as i64);
         }
 
         self.hash_body(id);
     }
 
     /// Adjusts the descendant totals of this node and all its ancestors.
-    fn resize(&mut self, mut id: NodeId, nodes: i32, bytes: i64) {
+    fn adjust_descendants(&mut self, mut id: NodeId, nodes: i32, bytes: i64) {
         while id != NodeId::NONE {
             let below = &mut self.dir_mut(id).below;
             below.nodes = below.nodes.wrapping_add_signed(nodes);
@@ -687,8 +687,8 @@ impl Tree {
     }
 
     pub fn set_acl(&mut self, id: NodeId, acl: AclList, aversion: i32) {
-        self.mark(id);
-        let new = self.acls.take(acl);
+        self.mark_dirty(id);
+        let new = self.acls.acquire(acl);
         let node = self.slab.get_mut(id);
         let old = std::mem::replace(&mut node.acl, new);
         node.aversion = aversion;
@@ -709,7 +709,7 @@ impl Tree {
     /// Updates a parent's cversion and pzxid for a create. The cversion only increases: replaying a
     /// create over a newer tree must not lower it.
     fn raise_cversion(&mut self, parent: NodeId, cversion: i32, zxid: Zxid) {
-        self.mark(parent);
+        self.mark_dirty(parent);
         let dir = self.dir_mut(parent);
 
         let wanted = if cversion == -1 {
@@ -800,7 +800,7 @@ impl Tree {
         dir.name_bytes += name_len;
         dir.listing.take();
 
-        self.resize(parent, 1, data_len as i64);
+        self.adjust_descendants(parent, 1, data_len as i64);
         self.bytes += (path.len() + data_len) as u64;
         self.longest_data = self.longest_data.max(data_len);
 

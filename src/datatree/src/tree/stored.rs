@@ -141,7 +141,7 @@ impl Tree {
         stored: StoredNode<'_>,
         find_parent: impl FnOnce(&Tree, &str) -> Option<NodeId>,
     ) -> Result<NodeId, InvalidNode> {
-        if !self.acls.take_id(stored.acl) {
+        if !self.acls.acquire_id(stored.acl) {
             return Err(InvalidNode::UnknownAcl(path.to_owned(), stored.acl));
         }
 
@@ -247,11 +247,11 @@ impl Tree {
             let parent = path::split(path).and_then(|(parent, _)| self.find(parent));
             if let (None, Some(parent)) = (self.find(path), parent) {
                 let mut node = Node::new(path::split(path).map_or("", |(_, name)| name), Some(b""));
-                node.acl = self.acls.take(acl);
+                node.acl = self.acls.acquire(acl);
                 node.aversion = if path == path::CONFIG { -1 } else { 0 };
                 let id = self.insert(parent, path, node);
                 self.rehash(id);
-                self.mark(id);
+                self.mark_dirty(id);
             }
         }
     }

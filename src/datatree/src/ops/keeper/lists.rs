@@ -34,7 +34,7 @@ impl Filter {
         }
     }
 
-    fn takes(self, kind: Kind) -> bool {
+    fn accepts(self, kind: Kind) -> bool {
         let is_ephemeral = matches!(kind, Kind::Ephemeral(_));
         match self {
             Filter::All => true,
@@ -46,7 +46,7 @@ impl Filter {
 
 /// Whether a filtered list must visit every child and check its ACL, regardless of the response
 /// size.
-pub(crate) fn looks_at_children(body: &[u8]) -> bool {
+pub(crate) fn visits_every_child(body: &[u8]) -> bool {
     jute::from_slice::<FilteredListRequest<'_>>(body)
         .is_ok_and(|request| Filter::of(request.filter) != Ok(Filter::All))
 }
@@ -57,12 +57,12 @@ pub(crate) fn filtered(
     out: &mut Vec<u8>,
 ) -> Result<(), ErrorCode> {
     let path = required(&request.path)?;
-    names(ctx, path, request.watch, Filter::of(request.filter)?, out)
+    put_names(ctx, path, request.watch, Filter::of(request.filter)?, out)
 }
 
 /// Appends the child names and the parent's stat. Without a filter, the client needs no permission
 /// on the children.
-fn names(
+fn put_names(
     ctx: &mut ReadContext<'_>,
     path: &str,
     watch: bool,
@@ -70,7 +70,7 @@ fn names(
     out: &mut Vec<u8>,
 ) -> Result<(), ErrorCode> {
     if filter != Filter::All && nodes::children(ctx, path).is_none() {
-        return list(ctx, path, watch, filter, out).map(drop);
+        return put_matching_children(ctx, path, watch, filter, out).map(drop);
     }
 
     let began = out.len();
@@ -98,13 +98,13 @@ pub(crate) fn with_stats_and_data(
     let path = required(&request.path)?;
     let filter = Filter::of(request.filter)?;
     if !request.with_stats && !request.with_data {
-        names(ctx, path, request.watch, filter, out)?;
+        put_names(ctx, path, request.watch, filter, out)?;
         put(out, &(0i32, 0i32));
         return Ok(());
     }
 
     if let Some(paths) = virtual_children(ctx, path) {
-        names(ctx, path, request.watch, filter, out)?;
+        put_names(ctx, path, request.watch, filter, out)?;
         let asked = |is_asked| {
             paths
                 .iter()
@@ -125,7 +125,7 @@ pub(crate) fn with_stats_and_data(
     }
 
     let began = out.len();
-    let nodes = list(ctx, path, request.watch, filter, out)?;
+    let nodes = put_matching_children(ctx, path, request.watch, filter, out)?;
     let count = |is_asked: bool| if is_asked { nodes.len() as i32 } else { 0 };
 
     put(out, &count(request.with_stats));
@@ -147,7 +147,7 @@ pub(crate) fn with_stats_and_data(
 
 /// Appends the names of the children that pass `filter` and the parent's stat, and returns those
 /// children. The whole request fails if the client may not read one of the children.
-fn list<'t>(
+fn put_matching_children<'t>(
     ctx: &mut ReadContext<'t>,
     path: &str,
     watch: bool,
@@ -166,7 +166,7 @@ fn list<'t>(
     for (_, node) in tree.children(id) {
         // Check filtered-out children too: their absence reveals whether they are ephemeral.
         ctx.allow(node, perm::READ)?;
-        if !filter.takes(tree.kind(node)) {
+        if !filter.accepts(tree.kind(node)) {
             continue;
         }
         put(out, node.name());

@@ -8,7 +8,7 @@ mod responses;
 mod writes;
 
 use base::atomics::{AtomicBool, AtomicU8, Ordering};
-pub(super) use lists::{filtered, looks_at_children, recursive, with_stats_and_data};
+pub(super) use lists::{filtered, recursive, visits_every_child, with_stats_and_data};
 pub(super) use multi_read::{multi_read, multi_read_bytes};
 pub use nodes::Flag;
 pub(super) use nodes::{children, data, exists, stat};
@@ -49,8 +49,8 @@ pub enum Reach {
 impl Reach {
     /// Decodes a member's announcement. A member that announces nothing does not support the
     /// extensions.
-    pub fn of(told: u8) -> Reach {
-        match told {
+    pub fn of(announced: u8) -> Reach {
+        match announced {
             1 => Reach::Here,
             2 => Reach::Everywhere,
             _ => Reach::Nowhere,

@@ -4,15 +4,14 @@
 use proto::OpCode;
 
 use super::super::apply_context::Applied;
-use super::super::multi;
+use super::super::multi::{self, Dialect};
 use super::{ExtendedRequest, covers};
 
 /// Whether building the response needs the request as well as the transaction.
 pub fn is_extended(op: OpCode, body: &[u8]) -> bool {
     match op {
-        OpCode::MULTI => {
-            multi::decode(body, true).is_ok_and(|requests| multi::is_extended(&requests))
-        }
+        OpCode::MULTI => multi::decode(body, Dialect::Extended)
+            .is_ok_and(|requests| multi::is_extended(&requests)),
         op => covers(op),
     }
 }
@@ -32,16 +31,16 @@ pub fn answer<'a>(
     let mut parts = multi::parts(txn).zip(results);
     if op != OpCode::MULTI {
         let request = ExtendedRequest::read(op, &mut { body }).ok()??;
-        return Some(of_one(&request, &mut parts)?.1);
+        return Some(take_result(&request, &mut parts)?.1);
     }
 
-    let requests = multi::decode(body, true).ok()?;
+    let requests = multi::decode(body, Dialect::Extended).ok()?;
     if !multi::is_extended(&requests) {
         return None;
     }
 
     let answers = requests.iter().map(|request| match request {
-        multi::MultiOp::Extended(request) => of_one(request, &mut parts),
+        multi::MultiOp::Extended(request) => take_result(request, &mut parts),
         _ => parts.next().map(|(_, result)| result.clone()),
     });
     Some(Applied::Multi(answers.collect::<Option<_>>()?))
@@ -50,7 +49,7 @@ pub fn answer<'a>(
 type Part<'p, 'a> = ((OpCode, &'a str), &'p (OpCode, Applied<'a>));
 
 /// Consumes all sub-transactions of one operation.
-fn of_one<'p, 'a: 'p>(
+fn take_result<'p, 'a: 'p>(
     request: &ExtendedRequest<'a>,
     parts: &mut impl Iterator<Item = Part<'p, 'a>>,
 ) -> Option<(OpCode, Applied<'a>)> {

@@ -90,7 +90,7 @@ pub(crate) fn check(
             let node = ctx.node(path)?;
             ctx.allow(&node, perm::READ)?;
             next_version(node.stat.version, r.version)?;
-            if !matches(&node.client_stat(), &r.stat) {
+            if !stat_matches(&node.client_stat(), &r.stat) {
                 return Err(ErrorCode::BAD_VERSION);
             }
             0
@@ -115,7 +115,7 @@ pub(crate) fn check(
             }
         }
         ExtendedRequest::RemoveRecursive(r) => {
-            remove(ctx, path, r.limit as u32, bytes_before, out)?
+            remove_subtree(ctx, path, r.limit as u32, bytes_before, out)?
         }
     };
     if done > 0 {
@@ -134,7 +134,7 @@ pub(crate) fn check(
 }
 
 /// Whether a stat has the expected values; -1 matches any value.
-fn matches(stat: &Stat, expected: &Stat) -> bool {
+fn stat_matches(stat: &Stat, expected: &Stat) -> bool {
     let is = |value: i64, expected: i64| expected == -1 || value == expected;
     is(stat.czxid.0, expected.czxid.0)
         && is(stat.mzxid.0, expected.mzxid.0)
@@ -159,7 +159,7 @@ const REMOVED_MAX: usize = 10_000;
 
 /// Deletes a subtree, children first. Deletes nothing if the subtree has more than `limit` or
 /// [`REMOVED_MAX`] znodes, or does not fit in the transaction.
-fn remove(
+fn remove_subtree(
     ctx: &mut WriteContext<'_>,
     top: &str,
     limit: u32,

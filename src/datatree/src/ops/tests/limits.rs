@@ -548,7 +548,7 @@ fn quota_entry_count_is_limited() {
 fn a_soft_limit_does_not_warn_with_every_write() {
     let warnings = LogRateLimit::default();
     let due = [5000, 5001, 5999, 6000, 6999, 3000, 3001]
-        .map(|ms| warnings.is_due(WallTime::from_millis(ms), millis(1000)));
+        .map(|ms| warnings.admit(WallTime::from_millis(ms), millis(1000)));
     assert_eq!(due, [true, false, false, true, false, true, false]);
 }
 
