@@ -29,7 +29,8 @@ pub(super) fn read(standalone_enabled: bool, r: &mut Reader<'_>) -> Membership {
         ids.collect()
     });
     let servers = lines("server.", r, |id, value| {
-        server_line::parse(id, value, multiple_addresses).map_err(|error| error.to_string())
+        let multi_address = server_line::MultiAddress::enabled_if(multiple_addresses);
+        server_line::parse(id, value, multi_address).map_err(|error| error.to_string())
     });
     let membership = Membership {
         servers,

@@ -93,7 +93,7 @@ impl Greeting {
         };
 
         let text = std::str::from_utf8(text).map_err(|_| GreetingError::Encoding)?;
-        let addresses = addresses(text)?;
+        let addresses = parse_addresses(text)?;
 
         src.advance(8 + 8 + 4 + length);
         Ok(Some(Greeting {
@@ -121,7 +121,7 @@ impl Greeting {
     }
 }
 
-fn addresses(text: &str) -> Result<Vec<String>, GreetingError> {
+fn parse_addresses(text: &str) -> Result<Vec<String>, GreetingError> {
     let mut addresses = Vec::new();
     for address in text.split('|') {
         let wrong = || GreetingError::Address(text.to_owned());

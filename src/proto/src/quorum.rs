@@ -446,17 +446,17 @@ impl LearnerInfo {
             return Ok(None);
         }
 
-        let serverid = ServerId(packet.part(data.try_get_i64(), "no server id of 8 bytes")?);
+        let serverid = ServerId(packet.require(data.try_get_i64(), "no server id of 8 bytes")?);
         let protocol_version = match data.len() {
             0 => 0,
-            _ => packet.part(
+            _ => packet.require(
                 data.try_get_i32(),
                 "a protocol version of less than 4 bytes",
             )?,
         };
         let config_version = match data.len() {
             0 => 0,
-            _ => packet.part(data.try_get_i64(), "a config version of less than 8 bytes")?,
+            _ => packet.require(data.try_get_i64(), "a config version of less than 8 bytes")?,
         };
 
         Ok(Some(LearnerInfo {
@@ -495,9 +495,9 @@ impl ForwardedRequest {
         let mut data = packet.data.clone().unwrap_or_default();
         let too_short = "a request needs a session id, a cxid and a type, 16 bytes";
         Ok(ForwardedRequest {
-            session_id: SessionId(packet.part(data.try_get_i64(), too_short)?),
-            cxid: packet.part(data.try_get_i32(), too_short)?,
-            op: OpCode(packet.part(data.try_get_i32(), too_short)?),
+            session_id: SessionId(packet.require(data.try_get_i64(), too_short)?),
+            cxid: packet.require(data.try_get_i32(), too_short)?,
+            op: OpCode(packet.require(data.try_get_i32(), too_short)?),
             record: data,
         })
     }
@@ -549,7 +549,7 @@ impl Touch {
     pub fn decode_all(packet: &QuorumPacket) -> Result<Vec<Touch>, PacketError> {
         let (touches, rest) = packet.data_or_empty().as_chunks::<{ Touch::LEN }>();
         if !rest.is_empty() {
-            return Err(packet.wrong("touched sessions have 12 bytes each"));
+            return Err(packet.data_error("touched sessions have 12 bytes each"));
         }
         Ok(touches.iter().map(Touch::read).collect())
     }
@@ -568,7 +568,7 @@ impl Touch {
         let first = packet.data_or_empty().first_chunk();
         first
             .map(Touch::read)
-            .ok_or_else(|| packet.wrong("a session to revalidate has 12 bytes"))
+            .ok_or_else(|| packet.data_error("a session to revalidate has 12 bytes"))
     }
 
     fn read(bytes: &[u8; Touch::LEN]) -> Touch {
@@ -592,8 +592,8 @@ impl Revalidated {
         let mut data = packet.data_or_empty();
         let too_short = "a revalidated session has 9 bytes";
         Ok(Revalidated {
-            session_id: SessionId(packet.part(data.try_get_i64(), too_short)?),
-            is_valid: packet.part(data.try_get_u8(), too_short)? == 1,
+            session_id: SessionId(packet.require(data.try_get_i64(), too_short)?),
+            is_valid: packet.require(data.try_get_u8(), too_short)? == 1,
         })
     }
 
@@ -611,14 +611,14 @@ impl QuorumPacket {
 
     pub fn number(&self) -> Result<i32, PacketError> {
         let mut data = self.data_or_empty();
-        self.part(data.try_get_i32(), "a number of 4 bytes is needed")
+        self.require(data.try_get_i32(), "a number of 4 bytes is needed")
     }
 
     /// Data of COMMITANDACTIVATE and INFORMANDACTIVATE: the id of the designated leader, then the
     /// proposal, or nothing.
     pub fn designated_leader(&self) -> Result<(ServerId, Bytes), PacketError> {
         let mut data = self.data.clone().unwrap_or_default();
-        let leader = self.part(
+        let leader = self.require(
             data.try_get_i64(),
             "the number of the designated leader is needed",
         )?;
@@ -637,11 +637,11 @@ impl QuorumPacket {
         QuorumPacket::with_data(kind, zxid, data)
     }
 
-    fn part<T, E>(&self, part: Result<T, E>, reason: &'static str) -> Result<T, PacketError> {
-        part.map_err(|_| self.wrong(reason))
+    fn require<T, E>(&self, part: Result<T, E>, reason: &'static str) -> Result<T, PacketError> {
+        part.map_err(|_| self.data_error(reason))
     }
 
-    fn wrong(&self, reason: &'static str) -> PacketError {
+    fn data_error(&self, reason: &'static str) -> PacketError {
         PacketError::Data {
             kind: self.kind,
             reason,

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 
 use base::ids::ServerId;
 
-use super::server_line::{self, ServerLineError};
+use super::server_line::{self, MultiAddress, ServerLineError};
 use super::{HostText, Membership, MembershipError, ServerLine, entries};
 
 /// The settings that decide which memberships are valid.
@@ -55,12 +55,13 @@ pub fn replace(text: &str, limits: MembershipLimits) -> Result<Membership, Chang
 
     let text = text.replace(',', "\n");
     let mut next = Membership::default();
+    let multi_address = MultiAddress::enabled_if(limits.multiple_addresses);
     for (key, value) in entries(&text) {
-        let read = next.read_line(key, value, limits.multiple_addresses);
-        read.map_err(of_line)?;
+        let read = next.read_line(key, value, multi_address);
+        read.map_err(membership_error)?;
     }
 
-    next.check().map_err(of_line)?;
+    next.check().map_err(membership_error)?;
     let weights = next.effective_weights();
     let mut grouped = next.groups.values().flatten();
     if let Some(id) = grouped.find(|id| !weights.contains_key(id)) {
@@ -76,7 +77,7 @@ pub fn replace(text: &str, limits: MembershipLimits) -> Result<Membership, Chang
         1 if limits.standalone_enabled && observers > 0 => Err(Unreadable(
             "Observers w/o quorum is an invalid configuration".to_owned(),
         )),
-        _ => enough(next, limits),
+        _ => require_enough_voters(next, limits),
     }
 }
 
@@ -105,7 +106,7 @@ pub fn adjust(
 
     let mut taken: Taken = next.servers.values().flat_map(addresses).collect();
     for joining in parts(joining, ',') {
-        let line = joiner(joining, limits)?;
+        let line = parse_joining(joining, limits)?;
         for before in next.servers.get(&line.id).into_iter().flat_map(addresses) {
             taken.remove(&before);
         }
@@ -113,7 +114,7 @@ pub fn adjust(
         next.servers.insert(line.id, line);
     }
 
-    enough(next, limits)
+    require_enough_voters(next, limits)
 }
 
 /// What differs between two memberships, in one line.
@@ -144,7 +145,7 @@ pub fn describe(before: &Membership, after: &Membership) -> String {
 }
 
 /// `server.5=host:2888:3888;2181`. Text before the last dot is ignored.
-fn joiner(text: &str, limits: MembershipLimits) -> Result<ServerLine, ChangeError> {
+fn parse_joining(text: &str, limits: MembershipLimits) -> Result<ServerLine, ChangeError> {
     let sides: Vec<&str> = parts(text, '=').collect();
     let &[key, value] = &sides[..] else {
         return Err(BadArguments(format!(
@@ -153,14 +154,18 @@ fn joiner(text: &str, limits: MembershipLimits) -> Result<ServerLine, ChangeErro
     };
 
     let id = number(key.rsplit('.').next().unwrap_or(key))?;
-    let line = server_line::parse(id, value, limits.multiple_addresses).map_err(of_server)?;
+    let multi_address = MultiAddress::enabled_if(limits.multiple_addresses);
+    let line = server_line::parse(id, value, multi_address).map_err(server_line_error)?;
     if !line.has_client_ports() {
         return Err(BadArguments(format!("server.{id} has no client port")));
     }
     Ok(line)
 }
 
-fn enough(next: Membership, limits: MembershipLimits) -> Result<Membership, ChangeError> {
+fn require_enough_voters(
+    next: Membership,
+    limits: MembershipLimits,
+) -> Result<Membership, ChangeError> {
     let needed = 1 + usize::from(limits.standalone_enabled);
     if next.voters().count() < needed {
         Err(BadArguments(format!(
@@ -182,10 +187,10 @@ fn number(text: &str) -> Result<ServerId, ChangeError> {
     text.parse().map(ServerId).map_err(unreadable)
 }
 
-fn of_line(error: MembershipError) -> ChangeError {
+fn membership_error(error: MembershipError) -> ChangeError {
     let text = error.to_string();
     match error {
-        MembershipError::Server { error, .. } => of_server(error),
+        MembershipError::Server { error, .. } => server_line_error(error),
         // Java recognises a group or weight by the key's prefix, and then expects a number.
         MembershipError::Key(key) if key.starts_with("group") || key.starts_with("weight") => {
             Unreadable(text)
@@ -195,7 +200,7 @@ fn of_line(error: MembershipError) -> ChangeError {
     }
 }
 
-fn of_server(error: ServerLineError) -> ChangeError {
+fn server_line_error(error: ServerLineError) -> ChangeError {
     let text = error.to_string();
     match error {
         // The value is a number, but not a valid port.
@@ -231,14 +236,14 @@ fn addresses(line: &ServerLine) -> Vec<(String, ServerId)> {
     let of_client = line.client.iter().chain(&line.secure_client);
     let of_client = of_client.filter_map(|client| Some((client.host.as_deref()?, client.port)));
     let all = of_peers.chain(of_client);
-    let compared = all.filter(|(host, _)| !is_special(host));
+    let compared = all.filter(|(host, _)| !is_loopback_or_wildcard(host));
     compared
         .map(|(host, port)| format!("{}:{port}", HostText(&host.to_lowercase())))
         .map(|address| (address, line.id))
         .collect()
 }
 
-fn is_special(host: &str) -> bool {
+fn is_loopback_or_wildcard(host: &str) -> bool {
     let address: Option<IpAddr> = host.parse().ok();
     address.map_or(host.eq_ignore_ascii_case("localhost"), |address| {
         address.is_loopback() || address.is_unspecified()

@@ -15,7 +15,7 @@ use std::fmt;
 
 pub use address::{HostText, ListenAddress, with_zone};
 use base::ids::{ServerId, Zxid};
-pub use server_line::{PeerAddress, Role, ServerLine};
+pub use server_line::{MultiAddress, PeerAddress, Role, ServerLine};
 
 /// The members and the weights of their votes. `Display` gives the text that servers exchange, as
 /// Java prints it.
@@ -216,7 +216,7 @@ impl Membership {
     pub fn part(text: &str) -> Result<Membership, MembershipError> {
         let mut membership = Membership::default();
         for (key, value) in entries(text) {
-            membership.read_line(key, value, true)?;
+            membership.read_line(key, value, MultiAddress::Enabled)?;
         }
         Ok(membership)
     }
@@ -225,7 +225,7 @@ impl Membership {
         &mut self,
         key: &str,
         value: &str,
-        multiple_addresses: bool,
+        multi_address: MultiAddress,
     ) -> Result<(), MembershipError> {
         let no_number = |text: &str| MembershipError::Number {
             key: key.to_owned(),
@@ -240,7 +240,7 @@ impl Membership {
                     key: key.to_owned(),
                     error,
                 };
-                let server = server_line::parse(id, value, multiple_addresses).map_err(wrong)?;
+                let server = server_line::parse(id, value, multi_address).map_err(wrong)?;
                 self.servers.insert(id, server);
             }
             Some(("group", group)) => {

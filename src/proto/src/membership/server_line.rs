@@ -130,17 +130,34 @@ pub enum ServerLineError {
     MultipleAddresses(ServerId),
 }
 
+/// Whether a server may have several addresses. Corresponds to `multiAddress.enabled`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MultiAddress {
+    Disabled,
+    Enabled,
+}
+
+impl MultiAddress {
+    pub fn enabled_if(is_enabled: bool) -> MultiAddress {
+        if is_enabled {
+            MultiAddress::Enabled
+        } else {
+            MultiAddress::Disabled
+        }
+    }
+}
+
 /// Reads the text after `server.<id>=`.
 pub fn parse(
     id: ServerId,
     text: &str,
-    multiple_addresses: bool,
+    multi_address: MultiAddress,
 ) -> Result<ServerLine, ServerLineError> {
     let Ok((_, parts)) = all_consuming(grammar).parse(text) else {
         return Err(diagnose(text));
     };
     let (mut members, client, secure_client) = parts;
-    if members.len() > 1 && !multiple_addresses {
+    if members.len() > 1 && multi_address == MultiAddress::Disabled {
         return Err(ServerLineError::MultipleAddresses(id));
     }
 
@@ -284,11 +301,15 @@ mod tests {
     use super::*;
 
     fn canonical(text: &str) -> String {
-        parse(ServerId(1), text, true).unwrap().to_string()
+        parse(ServerId(1), text, MultiAddress::Enabled)
+            .unwrap()
+            .to_string()
     }
 
     fn message(text: &str) -> String {
-        parse(ServerId(1), text, false).unwrap_err().to_string()
+        parse(ServerId(1), text, MultiAddress::Disabled)
+            .unwrap_err()
+            .to_string()
     }
 
     #[test]
@@ -347,7 +368,8 @@ mod tests {
             ("a b:1:2;*:3", "a b:1:2:participant;*:3"),
         ];
         for (text, expected) in cases {
-            let line = parse(ServerId(1), text, false).map(|line| line.to_string());
+            let line =
+                parse(ServerId(1), text, MultiAddress::Disabled).map(|line| line.to_string());
             assert_eq!(line, Ok(format!("server.1={expected}")), "{text}");
         }
     }
@@ -393,12 +415,16 @@ mod tests {
             );
         }
         assert_eq!(
-            parse(ServerId(1), "a:1:2|b:1:2:observer", true).map(|line| line.role),
+            parse(ServerId(1), "a:1:2|b:1:2:observer", MultiAddress::Enabled).map(|line| line.role),
             Ok(Role::Observer)
         );
-        let roles = parse(ServerId(1), "a:1:2:observer|b:1:2:participant", true)
-            .unwrap_err()
-            .to_string();
+        let roles = parse(
+            ServerId(1),
+            "a:1:2:observer|b:1:2:participant",
+            MultiAddress::Enabled,
+        )
+        .unwrap_err()
+        .to_string();
         assert!(
             roles.starts_with("Multiple addresses should have similar roles: "),
             "{roles}"
@@ -417,17 +443,18 @@ mod tests {
     proptest! {
         #[test]
         fn text_never_panics(text in ".{0,40}", multiple: bool) {
-            let _ = parse(ServerId(1), &text, multiple);
+            let _ = parse(ServerId(1), &text, MultiAddress::enabled_if(multiple));
         }
 
         #[test]
         fn text_of_the_grammar_never_panics(text in r"[a1:;|\[\] ]{0,30}", multiple: bool) {
-            let _ = parse(ServerId(1), &text, multiple);
+            let _ = parse(ServerId(1), &text, MultiAddress::enabled_if(multiple));
         }
 
         #[test]
         fn odd_hosts_round_trip(host in r"\[?[a1:%$=\[\] ]{0,4}\]?") {
-            if let Ok(line) = parse(ServerId(1), &format!("{host}:1:2;{host}:3"), false) {
+            let text = format!("{host}:1:2;{host}:3");
+            if let Ok(line) = parse(ServerId(1), &text, MultiAddress::Disabled) {
                 let members: crate::membership::Membership = line.to_string().parse().unwrap();
                 prop_assert_eq!(&members.servers[&line.id], &line);
             }
@@ -450,7 +477,7 @@ mod tests {
             let line = ServerLine { id, addresses: addresses.collect(), role, client, secure_client };
             let text = line.to_string();
             let (_, value) = text.split_once('=').unwrap();
-            prop_assert_eq!(parse(id, value, true), Ok(line));
+            prop_assert_eq!(parse(id, value, MultiAddress::Enabled), Ok(line));
         }
     }
 }

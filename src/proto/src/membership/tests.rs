@@ -142,7 +142,8 @@ proptest! {
         let mut membership = Membership { version: Zxid(version), ..Membership::default() };
         for id in ids {
             let id = ServerId(id);
-            membership.servers.insert(id, server_line::parse(id, "h:1:2;3", false).unwrap());
+            let line = server_line::parse(id, "h:1:2;3", MultiAddress::Disabled).unwrap();
+            membership.servers.insert(id, line);
             if hierarchical {
                 membership.groups.entry(id.0 % 3).or_default().push(id);
             }

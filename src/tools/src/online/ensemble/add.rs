@@ -123,7 +123,7 @@ impl Wanted {
             format!("{}:1:2", HostText(host))
         };
 
-        let line = server_line::parse(id, &text, true).ok();
+        let line = server_line::parse(id, &text, server_line::MultiAddress::Enabled).ok();
         // A request separates its lines by commas, and a line's key by an equals sign.
         let fits_request = !address.is_empty() && !address.contains([',', '=']);
         let mut line = match line {
@@ -348,7 +348,7 @@ mod tests {
     use crate::testing::voters;
 
     fn line(text: &str) -> ServerLine {
-        server_line::parse(ServerId(4), text, true).unwrap()
+        server_line::parse(ServerId(4), text, server_line::MultiAddress::Enabled).unwrap()
     }
 
     fn wanted(address: &str, client_port: Option<u16>) -> Wanted {

@@ -256,7 +256,12 @@ mod tests {
     }
 
     fn line(ports: &str) -> ServerLine {
-        server_line::parse(ServerId(1), &format!("zk1:2888:3888{ports}"), true).unwrap()
+        server_line::parse(
+            ServerId(1),
+            &format!("zk1:2888:3888{ports}"),
+            server_line::MultiAddress::Enabled,
+        )
+        .unwrap()
     }
 
     /// The settings that are printed for server 2, whose line has no client port.
