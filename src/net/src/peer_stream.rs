@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use platform::sockets::send_flags;
+use platform::sockets::SEND_FLAGS;
 use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, ServerName};
 use security::tls::ServerConfigs;
@@ -151,7 +151,7 @@ impl PeerStream {
         let tcp = &self.0.tcp;
         match self.tls() {
             None => tcp.try_io(Interest::WRITABLE, || {
-                SockRef::from(tcp).send_vectored_with_flags(parts, send_flags(false))
+                SockRef::from(tcp).send_vectored_with_flags(parts, SEND_FLAGS)
             }),
             Some(tls) => tls.try_write_vectored(&mut Raw(tcp), parts),
         }

@@ -41,7 +41,9 @@ impl TiedCommand {
     pub fn spawn(&mut self) -> io::Result<TiedChild> {
         let mut process = self.0.spawn()?;
         let watchdog = crate::IS_PORTABLE.then(|| Watchdog::start(process.id()));
-        let watchdog = watchdog.transpose().inspect_err(|_| end(&mut process))?;
+        let watchdog = watchdog
+            .transpose()
+            .inspect_err(|_| kill_and_reap(&mut process))?;
         Ok(TiedChild {
             process,
             _watchdog: watchdog,
@@ -81,11 +83,11 @@ impl Watchdog {
 impl Drop for Watchdog {
     /// Keeps the shell from killing another process that gets the same PID.
     fn drop(&mut self) {
-        end(&mut self.0);
+        kill_and_reap(&mut self.0);
     }
 }
 
-fn end(process: &mut Child) {
+fn kill_and_reap(process: &mut Child) {
     let _ = process.kill();
     let _ = process.wait();
 }

@@ -29,7 +29,7 @@ pub fn name_of(address: IpAddr) -> Option<String> {
 
 /// The raw response to a query for SRV records, or what has failed.
 pub fn query_srv(name: &str) -> Result<Vec<u8>, &'static str> {
-    let search = search().ok_or("the C library has no res_search")?;
+    let search = find_res_search().ok_or("the C library has no res_search")?;
     let name = CString::new(name).map_err(|_| "invalid DNS name")?;
 
     let room = u16::MAX;
@@ -54,7 +54,7 @@ type Search = unsafe extern "C" fn(*const c_char, c_int, c_int, *mut u8, c_int) 
 
 /// Looks up `res_search` at run time. On macOS and before glibc 2.34 the symbol has another name
 /// and is in another library, and one binary must run with every glibc.
-fn search() -> Option<Search> {
+fn find_res_search() -> Option<Search> {
     let (library, symbol) = if cfg!(target_os = "macos") {
         (c"libresolv.9.dylib", c"res_9_search")
     } else {
@@ -81,6 +81,6 @@ mod tests {
 
     #[test]
     fn the_c_library_has_a_resolver() {
-        assert!(search().is_some());
+        assert!(find_res_search().is_some());
     }
 }

@@ -28,18 +28,25 @@ pub fn accept(listener: &Socket) -> io::Result<(Socket, SockAddr)> {
     }
 }
 
+/// The flags for every `send`. The portable implementation needs none, because a Rust program
+/// ignores SIGPIPE.
+#[cfg(linux)]
+pub const SEND_FLAGS: c_int = libc::MSG_NOSIGNAL;
+
+#[cfg(not(linux))]
+pub const SEND_FLAGS: c_int = 0;
+
 /// The flags for `send`. On the last write before a shutdown, `MSG_MORE` puts the FIN into the same
 /// segment as the last bytes.
 #[cfg(linux)]
 #[inline]
 pub fn send_flags(is_last: bool) -> c_int {
-    libc::MSG_NOSIGNAL | if is_last { libc::MSG_MORE } else { 0 }
+    SEND_FLAGS | if is_last { libc::MSG_MORE } else { 0 }
 }
 
-/// None are needed, because a Rust program ignores SIGPIPE.
 #[cfg(not(linux))]
 pub fn send_flags(_is_last: bool) -> c_int {
-    0
+    SEND_FLAGS
 }
 
 /// Makes the connection fail if sent data stays unacknowledged for this long. The portable

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use connection::client::Sink;
 use net::{descriptors, handshakes};
-use platform::sockets::{Queued, queued_bytes, send_flags};
+use platform::sockets::{Queued, SEND_FLAGS, queued_bytes, send_flags};
 use security::tls::ServerConfigs;
 use security::tls::session::{Handshake, Session};
 use socket2::Socket as Raw;
@@ -299,7 +299,7 @@ impl Read for DrainDetector<'_> {
 
 impl Write for DrainDetector<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.raw.send_with_flags(bytes, send_flags(false))
+        self.raw.send_with_flags(bytes, SEND_FLAGS)
     }
 
     fn flush(&mut self) -> io::Result<()> {
