@@ -36,10 +36,10 @@ fn write(
     content: &[u8],
     prepare: impl FnOnce(&File) -> io::Result<()>,
 ) -> io::Result<()> {
-    let mut beside = path.as_os_str().to_owned();
-    beside.push(".tmp");
-    let beside = Path::new(&beside);
-    remove_if_linked(beside)?;
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(".tmp");
+    let temporary = Path::new(&temporary);
+    remove_if_linked(temporary)?;
 
     // The directory may be another user's.
     let mut file = File::options()
@@ -47,16 +47,16 @@ fn write(
         .create(true)
         .truncate(true)
         .custom_flags(O_NOFOLLOW)
-        .open(beside)?;
+        .open(temporary)?;
     // The permissions are set while the file is still empty, because the content may hold secrets.
     prepare(&file)?;
 
     file.write_all(content)?;
     file.sync_all()?;
 
-    fs::rename(beside, path).inspect_err(|_| {
+    fs::rename(temporary, path).inspect_err(|_| {
         // The temporary file may hold secrets and is no longer needed.
-        let _ = fs::remove_file(beside);
+        let _ = fs::remove_file(temporary);
     })?;
     sync_parent(path)
 }

@@ -230,7 +230,7 @@ impl Reservation {
     #[inline]
     pub fn resize(&mut self, bytes: usize) {
         if bytes != self.bytes {
-            self.settle(bytes);
+            self.update_account(bytes);
         }
     }
 
@@ -241,7 +241,7 @@ impl Reservation {
         self.resize(bytes - bytes % STEP_BYTES);
     }
 
-    fn settle(&mut self, bytes: usize) {
+    fn update_account(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
         let used = &self.account.0.used;
         if bytes > before {

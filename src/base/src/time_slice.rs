@@ -44,6 +44,12 @@ impl TimeSlice {
         self.steps = (self.steps + 1) % STEPS_PER_CLOCK_READ;
         (was_long || self.steps == 0) && self.is_over()
     }
+
+    /// Like [`TimeSlice::count_step`], for work whose steps are all short.
+    #[inline]
+    pub fn count_short_step(&mut self) -> bool {
+        self.count_step(false)
+    }
 }
 
 #[cfg(test)]

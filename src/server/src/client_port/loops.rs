@@ -84,7 +84,7 @@ async fn flush_outbox(outbox: Arc<Outbox>) {
             let mut slice = TimeSlice::new(Instant::now(), TimeSlice::BRIEF);
             for client in rest.by_ref() {
                 client.flush();
-                if slice.count_step(false) {
+                if slice.count_short_step() {
                     break;
                 }
             }
