@@ -124,10 +124,10 @@ impl HotPaths {
 
         // `srst` resets the counter.
         let requests = received.checked_sub(before).unwrap_or(received);
-        self.beat(requests, now - since);
+        self.rotate(requests, now - since);
     }
 
-    fn beat(&self, requests: u64, length: Duration) {
+    fn rotate(&self, requests: u64, length: Duration) {
         let every = (requests / (SAMPLES_MAX * PART_OF_TIME)).max(1);
         let every = every.next_power_of_two().min(EVERY_MAX);
 
@@ -241,30 +241,30 @@ mod tests {
     fn low_traffic_is_counted_exactly_and_forgotten() {
         let hot = HotPaths::default();
         assert!(!hot.is_counting());
-        hot.beat(0, SECOND);
+        hot.rotate(0, SECOND);
         for _ in 0..3 {
             hot.note(|| Some(("/a", false)));
         }
         hot.note(|| Some(("/a", true)));
         hot.note(|| Some(("/b", true)));
-        hot.beat(7, SECOND);
+        hot.rotate(7, SECOND);
         assert_eq!(rates(&hot, SECOND), ["/a 3 1", "/b 0 1"]);
         assert_eq!(rates(&hot, WINDOW_MAX), ["/a 1.5 0.5", "/b 0 0.5"]);
         for _ in 1..WINDOW_MAX.as_secs() {
-            hot.beat(0, SECOND);
+            hot.rotate(0, SECOND);
         }
         assert!(hot.top(SECOND).is_empty());
         assert_eq!(hot.top(WINDOW_MAX).len(), 2);
-        hot.beat(0, SECOND);
+        hot.rotate(0, SECOND);
         assert!(hot.top(WINDOW_MAX).is_empty());
-        (0..INTERVALS_MAX).for_each(|_| hot.beat(0, SECOND));
+        (0..INTERVALS_MAX).for_each(|_| hot.rotate(0, SECOND));
         assert!(hot.top(Duration::MAX).is_empty());
     }
 
     #[test]
     fn rarely_requested_children_count_together() {
         let hot = HotPaths::default();
-        hot.beat(0, SECOND);
+        hot.rotate(0, SECOND);
         for at in 0..100 {
             let child = format!("/queue/{at}");
             hot.note(|| Some((&child, true)));
@@ -274,7 +274,7 @@ mod tests {
                 hot.note(|| Some(("/often", false)));
             }
         }
-        hot.beat(205, SECOND);
+        hot.rotate(205, SECOND);
         let rates = rates(&hot, SECOND);
         assert_eq!(rates[..2], ["/queue/* 0 100", "/often 5 0"]);
         assert_eq!(rates.len(), PATHS_MAX);
@@ -283,7 +283,7 @@ mod tests {
     #[test]
     fn high_traffic_is_sampled_proportionally() {
         let hot = HotPaths::default();
-        hot.beat(400_000, SECOND);
+        hot.rotate(400_000, SECOND);
         for _ in 0..8 {
             let mut looked = 0;
             for at in 0..400_000 {
@@ -297,7 +297,7 @@ mod tests {
                 }
             }
             assert!(looked < 100_000, "{looked}");
-            hot.beat(400_000, SECOND);
+            hot.rotate(400_000, SECOND);
         }
         let paths = hot.top(8 * SECOND);
         let half = paths[0].reads_per_s;

@@ -44,13 +44,13 @@ base::named_enum! {
 }
 
 /// Starts logging to stderr. `RUST_LOG` has precedence over `level`.
-pub fn begin(level: &str, shape: LogFormat) {
+pub fn begin(level: &str, format: LogFormat) {
     let wanted = std::env::var("RUST_LOG").ok();
     let wanted = wanted.and_then(|targets| targets.parse::<Targets>().ok());
     let lines = tracing_subscriber::fmt::layer()
         .event_format(Lines {
-            shape,
-            flood: Default::default(),
+            format,
+            limiter: Default::default(),
         })
         .with_writer(|| LogOutput);
 
@@ -125,7 +125,7 @@ pub fn abridged(text: &str, bytes_max: usize) -> String {
 /// change, and once a minute.
 #[derive(Default)]
 pub struct RepeatFilter {
-    told: Option<(String, Instant)>,
+    logged: Option<(String, Instant)>,
 }
 
 const REPEAT_INTERVAL: Duration = Duration::from_mins(1);
@@ -133,20 +133,20 @@ const REPEAT_INTERVAL: Duration = Duration::from_mins(1);
 impl RepeatFilter {
     /// Whether the problem should be logged now.
     pub fn admit(&mut self, what: &str, now: Instant) -> bool {
-        if let Some((told, at)) = &self.told
-            && told == what
+        if let Some((logged, at)) = &self.logged
+            && logged == what
             && now < *at + REPEAT_INTERVAL
         {
             return false;
         }
-        self.told = Some((what.to_owned(), now));
+        self.logged = Some((what.to_owned(), now));
         true
     }
 
     /// Clears the problem. Returns true if the problem had been logged, in which case the caller
     /// should log the recovery too.
     pub fn clear(&mut self) -> bool {
-        self.told.take().is_some()
+        self.logged.take().is_some()
     }
 }
 
@@ -155,8 +155,8 @@ impl RepeatFilter {
 const AUDIT_TARGET_PREFIX: &str = "org.apache.";
 
 struct Lines {
-    shape: LogFormat,
-    flood: parking_lot::Mutex<CallSiteLimiter<Identifier>>,
+    format: LogFormat,
+    limiter: parking_lot::Mutex<CallSiteLimiter<Identifier>>,
 }
 
 impl<S, N> FormatEvent<S, N> for Lines
@@ -171,7 +171,7 @@ where
         event: &Event<'_>,
     ) -> fmt::Result {
         let about = event.metadata();
-        let mut said = EventText::default();
+        let mut content = EventText::default();
         let is_audit = about.target().starts_with(AUDIT_TARGET_PREFIX);
         if is_audit && let Some(queue) = QUEUE.get() {
             queue.wait_for_space();
@@ -179,20 +179,20 @@ where
 
         // DEBUG and TRACE are opt-in, so they are neither rate-limited nor truncated.
         if *about.level() <= Level::INFO && !is_audit {
-            let admitted = self.flood.lock().admit(about.callsite(), Instant::now());
+            let admitted = self.limiter.lock().admit(about.callsite(), Instant::now());
             let Some(left_out) = admitted else {
                 return Ok(());
             };
-            event.record(&mut said);
-            said.cut();
+            event.record(&mut content);
+            content.cut();
             if left_out > 0 {
                 write!(
-                    said.message,
+                    content.message,
                     " ({left_out} lines like this one were left out)"
                 )?;
             }
         } else {
-            event.record(&mut said);
+            event.record(&mut content);
         }
 
         let thread = std::thread::current();
@@ -203,9 +203,9 @@ where
             thread: thread.name().unwrap_or("thread"),
             logger: about.target(),
             number: about.line().unwrap_or(0),
-            said: &said,
+            content: &content,
         };
-        match self.shape {
+        match self.format {
             LogFormat::Text => line.text(&mut out),
             LogFormat::Json => line.json(&mut out),
         }
@@ -219,7 +219,7 @@ struct Line<'a> {
     thread: &'a str,
     logger: &'a str,
     number: u32,
-    said: &'a EventText,
+    content: &'a EventText,
 }
 
 impl Line<'_> {
@@ -235,8 +235,8 @@ impl Line<'_> {
             "{time} [myid:{id}] - {level:<5} [{thread}:{logger}@{number}] - "
         )?;
 
-        one_line(out, &self.said.message)?;
-        for (name, value) in &self.said.fields {
+        one_line(out, &self.content.message)?;
+        for (name, value) in &self.content.fields {
             write!(out, " {name}=")?;
             one_line(out, value)?;
         }
@@ -252,8 +252,8 @@ impl Line<'_> {
 
         write!(out, ",\"thread\":{}", json!(self.thread))?;
         write!(out, ",\"logger\":{}", json!(self.logger))?;
-        write!(out, ",\"message\":{}", json!(self.said.message))?;
-        for (name, value) in &self.said.fields {
+        write!(out, ",\"message\":{}", json!(self.content.message))?;
+        for (name, value) in &self.content.fields {
             write!(out, ",{}:{}", json!(name), json!(value))?;
         }
         out.write_str("}\n")
@@ -300,7 +300,7 @@ mod tests {
 
     use super::*;
 
-    fn line(said: &EventText) -> Line<'_> {
+    fn line(content: &EventText) -> Line<'_> {
         Line {
             time: WallTime::from_millis(1_795_235_426_042),
             my_id: Some(ServerId(3)),
@@ -308,22 +308,22 @@ mod tests {
             thread: "main",
             logger: "server::mod",
             number: 12,
-            said,
+            content,
         }
     }
 
     #[test]
     fn text_and_json_formats() {
-        let said = EventText {
+        let content = EventText {
             message: "binding to \"port\"".to_owned(),
             fields: vec![("remote", "/10.0.0.1:7".to_owned())],
         };
         let mut text = String::new();
-        line(&said).text(&mut text).unwrap();
+        line(&content).text(&mut text).unwrap();
         // The hour depends on the time zone of the test machine.
         assert!(text.contains(":26,042 [myid:3] - INFO  [main:server::mod@12] - binding to \"port\" remote=/10.0.0.1:7\n"));
         let mut text = String::new();
-        line(&said).json(&mut text).unwrap();
+        line(&content).json(&mut text).unwrap();
         assert_eq!(
             text,
             "{\"time\":\"2026-11-21T04:30:26.042Z\",\"level\":\"INFO\",\"myid\":3,\"thread\":\"main\",\
@@ -334,12 +334,12 @@ mod tests {
 
     #[test]
     fn control_characters_cannot_forge_a_line() {
-        let said = EventText {
+        let content = EventText {
             message: "a\tb\n2026-01-05 c\r".to_owned(),
             fields: vec![("path", "/\u{1b}[2J\u{85}".to_owned())],
         };
         let mut text = String::new();
-        line(&said).text(&mut text).unwrap();
+        line(&content).text(&mut text).unwrap();
         let expected = " - a\tb\\n2026-01-05 c\\r path=/\\u{1b}[2J\\u{85}\n";
         assert!(text.ends_with(expected), "{text}");
     }
