@@ -16,6 +16,7 @@ const CHECKED_ACLS_MAX: usize = 1000;
 /// Limit on the total size of one client's user names.
 const USERS_BYTES_MAX: usize = 1 << 10;
 
+/// What an administrative action requires of the user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Right {
     /// All permissions on the root.
@@ -34,6 +35,7 @@ pub enum Right {
     ManageMembers,
 }
 
+/// Why a user lacks a [`Right`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Forbidden {
     /// The ACL of the root, or of the configuration, does not grant the right.
@@ -54,6 +56,7 @@ pub const LOG_NEEDS_SUPER_USER: &str = "only the super user may read the log, wh
     znodes. Pass --auth digest:super:PASSWORD (see `ferrokeeper help security administrator-access`), or back up on the \
     server's machine, with `ferrokeeper backup zoo.cfg DIR`";
 
+/// A client's identities, with the providers that check those against ACLs.
 #[derive(Clone, Copy)]
 pub struct User<'a> {
     pub providers: &'a Providers,
@@ -61,8 +64,14 @@ pub struct User<'a> {
 }
 
 impl User<'_> {
-    /// Checks that the user has `right`. If `tree` is a lock guard, the lock is released before the
-    /// ACLs of all znodes are checked.
+    /// Checks that the user has `right`.
+    ///
+    /// A super user has every right. Any other user first needs the permissions on the root, or on
+    /// the configuration for [`Right::ManageMembers`]. A right that covers all data then requires
+    /// the permissions in each distinct ACL of the tree too. For example, a user who administers
+    /// `/` lacks [`Right::ReadTree`] if only `bob` can read `/secret`.
+    ///
+    /// If `tree` is a lock guard, the lock is released before the ACLs of all znodes are checked.
     pub fn authorize(self, right: Right, tree: impl Deref<Target = Tree>) -> Result<(), Forbidden> {
         if self.passes_every_acl() {
             return Ok(());
@@ -107,7 +116,8 @@ impl User<'_> {
         Ok(())
     }
 
-    /// True of a super user, and of every user under `skipACL`.
+    /// Whether no ACL can deny this user anything. That is true of a super user, and of every user
+    /// under `skipACL`. Tested with an ACL that grants nothing.
     fn passes_every_acl(self) -> bool {
         self.has(perm::READ, &[AclEntry::world(0)])
     }

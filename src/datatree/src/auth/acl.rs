@@ -87,6 +87,9 @@ impl Providers {
         Ok(fixed)
     }
 
+    /// Expands one `auth` entry: appends an entry with `perms` to `fixed` for each authenticated
+    /// identity of the client. Fails if the client has no such identity, or if `expanded_bytes`,
+    /// the running total for the whole ACL, exceeds the limit.
     fn expand_auth(
         &self,
         perms: i32,
@@ -147,6 +150,8 @@ impl Providers {
                 .any(|entry| entry.perms & perm != 0 && entry.is_world())
     }
 
+    /// Whether an entry that grants any of `perm` matches one of `ids`. Compares all pairs if they
+    /// are few, and otherwise indexes the identities first.
     fn any_entry_matches(&self, acl: &Acl, perm: i32, ids: &[Id]) -> bool {
         if acl.len().saturating_mul(ids.len()) <= PAIRWISE_COMPARISONS_MAX {
             let mut entries = acl.iter().filter(|entry| entry.perms & perm != 0);
@@ -157,6 +162,7 @@ impl Providers {
         self.check_indexed(acl, perm, &self.indexed_ids(ids))
     }
 
+    /// Builds the index of a client's identities for [`Providers::check_indexed`].
     pub fn indexed_ids<I: Deref<Target = [Id]>>(&self, ids: I) -> IndexedIds<I> {
         let seed = RandomState::default();
         let hash = |id: &Id| seed.hash_one((&*id.scheme, hashed(&id.id)));
@@ -197,8 +203,9 @@ impl Providers {
             || self.x509_super_user_matches(acl, perm, &indexed_ids.others)
     }
 
-    /// As in Java, this server's X.509 super user matches every `x509` entry, even after a login at
-    /// a member that lacks the setting. Takes a lock, so call it only when nothing else grants the
+    /// Whether the client is this server's X.509 super user, and an `x509` entry grants any of the
+    /// permissions. As in Java, that user matches every `x509` entry, even after a login at a
+    /// member that lacks the setting. Takes a lock, so call this only when nothing else grants the
     /// permission.
     fn x509_super_user_matches(&self, acl: &Acl, perm: i32, ids: &[Id]) -> bool {
         let grants = |entry: &AclEntry| entry.perms & perm != 0 && &*entry.scheme == scheme::X509;
@@ -284,8 +291,9 @@ pub(super) fn hashed(id: &str) -> &[u8] {
     &id.as_bytes()[id.len().saturating_sub(HASHED_BYTES_MAX)..]
 }
 
-/// Reproduces Java's duplicate removal, which compares each entry with the earlier distinct entries
-/// and fails if a comparison hits a null.
+/// Fails with the error that Java gives for a null scheme or id in an ACL. Java's duplicate removal
+/// compares each entry with the earlier distinct entries, and fails if a comparison hits a null.
+/// This function repeats those comparisons, so a null that no comparison reaches passes.
 fn check_nulls_like_java(list: &[proto::Acl<'_>]) -> Result<(), ErrorCode> {
     let has_no_nulls = list
         .iter()

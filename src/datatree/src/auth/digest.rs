@@ -91,11 +91,11 @@ pub fn id_of(algorithm: Algorithm, credentials: &str) -> String {
     format!("{user}:{hash}")
 }
 
-/// The user of an id, as others may see it.
+/// Returns the user of an id as others may see that name: `(hidden)` if the name is a secret.
 ///
-/// A login without a colon is its own user, so that name is the secret. The id itself tells,
-/// because its hash is then the hash of the name. That also works for ids that come from an ACL, a
-/// log file or a Java member.
+/// A login without a colon, such as `hunter2`, is both the user name and the password. Such an id
+/// is recognised by its hash, which is then the hash of the name alone. That also works for ids
+/// that come from an ACL, a log file or a Java member.
 pub(super) fn shown_user(id: &str) -> &str {
     let (user, hash) = id.split_once(':').unwrap_or((id, ""));
     let mut candidates = Algorithm::with_base64_length(hash.len()).iter();

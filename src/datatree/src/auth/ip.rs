@@ -84,6 +84,7 @@ fn v6(text: &str) -> Option<Ipv6Addr> {
     <[u16; GROUPS]>::try_from(all).ok().map(Ipv6Addr::from)
 }
 
+/// Parses the colon-separated hexadecimal groups of an IPv6 address, on one side of any `::`.
 fn groups(text: &str) -> Option<Vec<u16>> {
     if text.is_empty() {
         return Some(Vec::new());

@@ -365,6 +365,8 @@ impl Providers {
         }
     }
 
+    /// The identities for a login with `user:password`: the digest id, preceded by the super user's
+    /// id if the digest is the configured `superDigest`.
     fn digest_ids(&self, data: &[u8]) -> Vec<Id> {
         let credentials = String::from_utf8_lossy(data);
         let id = digest::id_of(self.digest_algorithm, &credentials);
@@ -386,6 +388,9 @@ impl Providers {
         ids
     }
 
+    /// Handles an auth packet of the scheme `ensemble`, in which a client names the ensemble that
+    /// it expects. Closes the connection if `ensembleAuthName` is set and does not list that name.
+    /// An empty name is accepted.
     fn ensemble_outcome(&self, data: &[u8]) -> AuthOutcome {
         match &self.settings.ensemble_names {
             Some(names) if !data.is_empty() => {

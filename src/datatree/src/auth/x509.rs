@@ -45,6 +45,7 @@ pub(crate) fn is_valid_name(name: &str) -> bool {
     }
 }
 
+/// Consumes one `type=value` pair, and the blanks around the pair.
 fn attribute(input: &[u8]) -> Option<&[u8]> {
     let (kind, rest) = split_while(skip_blanks(input), |b| {
         b.is_ascii_alphanumeric() || *b == b'.'
@@ -76,6 +77,8 @@ fn is_keyword(word: &[u8]) -> bool {
         .any(|known| known.as_bytes().eq_ignore_ascii_case(word))
 }
 
+/// Whether `word` is a dotted object identifier such as `2.5.4.3`, with an optional prefix `OID.`.
+/// The first number is 0, 1 or 2, and after 0 or 1 the second is below 40.
 fn is_object_identifier(word: &[u8]) -> bool {
     let numbers = match word.split_at_checked(4) {
         Some((prefix, rest)) if prefix.eq_ignore_ascii_case(b"OID.") => rest,
@@ -110,6 +113,7 @@ fn encoded(input: &[u8]) -> Option<&[u8]> {
     (hex.len() == 2 * (header + length)).then_some(rest)
 }
 
+/// Consumes a quoted value, from after the opening quote up to and including the closing quote.
 fn quoted(mut input: &[u8]) -> Option<&[u8]> {
     loop {
         input = match input {
@@ -122,6 +126,7 @@ fn quoted(mut input: &[u8]) -> Option<&[u8]> {
     }
 }
 
+/// Consumes an unquoted value, up to the next unescaped special character.
 fn plain(mut input: &[u8]) -> Option<&[u8]> {
     loop {
         input = match input {

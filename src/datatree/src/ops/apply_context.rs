@@ -85,6 +85,8 @@ pub(super) struct Apply<'t, O: ChangeListener> {
 }
 
 impl<O: ChangeListener> Apply<'_, O> {
+    /// Reports a new znode to the listener. The change for watchers is built only if there are
+    /// watches.
     pub(super) fn on_created(&mut self, id: NodeId, path: &str) {
         self.listener
             .on_written(path, self.tree.node(id).data_len());
@@ -142,7 +144,8 @@ impl<O: ChangeListener> Apply<'_, O> {
         Ok(())
     }
 
-    /// Removes a node without children.
+    /// Removes a znode without children, updates the quota usage, and reports the deletion to the
+    /// listener.
     fn remove(&mut self, id: NodeId, path: &str) {
         let node = self.tree.node(id);
         let data_len = node.data_len();

@@ -7,6 +7,8 @@ use super::write_context::{WriteContext, next_version};
 use super::{put, valid_path};
 use crate::auth::perm;
 
+/// Validates a check, which needs the permission to read the znode, and appends its record. As for
+/// a setData, the record has the version after the current one, but the znode does not change.
 pub(super) fn check(
     ctx: &mut WriteContext<'_>,
     request: &CheckVersionRequest<'_>,

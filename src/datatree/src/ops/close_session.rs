@@ -17,6 +17,8 @@ const LENGTH_BYTES: usize = 4;
 /// Size of the header, the path count and the digest.
 const BESIDE_PATHS_BYTES: usize = TxnHeader::LEN + LENGTH_BYTES + DIGEST_BYTES;
 
+/// Validates a closeSession, which never fails. Records the deletion of the session's ephemerals as
+/// outstanding changes, and appends their paths if the transaction is to list them.
 pub(super) fn check(ctx: &mut WriteContext<'_>, out: &mut Vec<u8>) -> Result<OpCode, ErrorCode> {
     let ephemerals = ctx.pending.ephemerals(ctx.tree, ctx.session);
     let are_siblings = |a: &Ephemeral, b: &Ephemeral| parent_of(&a.path) == parent_of(&b.path);
@@ -55,12 +57,13 @@ fn record_deletes(ctx: &mut WriteContext<'_>, siblings: &[Ephemeral]) {
     }
 }
 
-/// As many paths as fit into `bytes_max`, from groups of siblings.
+/// Selects the paths that the transaction lists: as many as fit into `bytes_max`. Each of `groups`
+/// is a run of siblings.
 ///
 /// Every member also deletes the ephemerals that are not listed. The list only matters if a
 /// member's tree is ahead (a fuzzy snapshot), and no longer has the znodes. That member may have a
 /// parent from before this transaction, whose pzxid only a listed child updates. So one child of
-/// each parent comes first.
+/// each parent comes first: for `/a/1`, `/a/2` and `/b/1` the order is `/a/1`, `/b/1`, `/a/2`.
 fn listed_paths<'e>(groups: &[&'e [Ephemeral]], bytes_max: usize) -> Vec<Text<'e>> {
     let mut parents = BTreeSet::new();
     let mut firsts = Vec::new();
@@ -84,6 +87,7 @@ fn listed_paths<'e>(groups: &[&'e [Ephemeral]], bytes_max: usize) -> Vec<Text<'e
         .collect()
 }
 
+/// Removes the session, and deletes the listed paths and then the session's remaining ephemerals.
 pub(super) fn apply<'a>(
     cx: &mut Apply<'_, impl ChangeListener>,
     body: &mut &'a [u8],

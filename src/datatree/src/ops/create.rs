@@ -57,6 +57,9 @@ fn is_sequential(flags: i32) -> bool {
     matches!(flags, 2 | 3 | 6)
 }
 
+/// Validates a create, appends its record to `out`, and records the new znode and its changed
+/// parent as outstanding changes. Returns the type of the transaction. The record has the final
+/// path, including a sequence number, and the expanded ACL.
 pub(super) fn check(
     ctx: &mut WriteContext<'_>,
     op: OpCode,
@@ -165,7 +168,8 @@ fn check_mode(ctx: &WriteContext<'_>, op: OpCode, flags: i32, ttl: i64) -> Resul
     }
 }
 
-/// Writes the fields that follow the ACL, in which the create transactions differ.
+/// Writes the fields that follow the ACL, in which the create transactions differ. The boolean is
+/// the record's field `ephemeral`.
 pub(super) fn put_kind(out: &mut Vec<u8>, kind: Kind, parent_cversion: i32) {
     match kind {
         Kind::Container => put(out, &parent_cversion),
@@ -185,8 +189,8 @@ pub struct AnyCreateTxn<'a> {
 }
 
 impl AnyCreateTxn<'_> {
-    /// The number that the name has from its parent's counter. No flag in a transaction says that
-    /// it was sequential.
+    /// The sequence number at the end of the path, if that number is the parent's counter before
+    /// this create. No flag in a transaction says that the create was sequential.
     pub fn sequence_number(&self) -> Option<u32> {
         let number = u32::try_from(self.parent_cversion.wrapping_sub(1)).ok()?;
         let suffix = format!("{number:010}");
@@ -224,6 +228,8 @@ pub fn read<'a>(
     })
 }
 
+/// Creates the znode of a create transaction, updates the quota usage, and notifies the listener.
+/// Replaces a znode that exists already, as happens in a replay over a fuzzy snapshot.
 pub(super) fn apply<'a>(
     cx: &mut Apply<'_, impl ChangeListener>,
     op: OpCode,

@@ -12,6 +12,8 @@ use super::{ChangeListener, put, required};
 use crate::auth::perm;
 use crate::tree::path;
 
+/// Validates a client's delete, which needs the DELETE permission on the parent. Appends the
+/// record, and records the outstanding changes.
 pub(super) fn check(
     ctx: &mut WriteContext<'_>,
     request: &DeleteRequest<'_>,

@@ -3,6 +3,8 @@
 use super::put;
 use super::read_context::ReadContext;
 
+/// Appends the paths of the session's ephemerals that start with `prefix`. The prefix is compared
+/// as text, so `/a` also matches `/ab`. A null or blank prefix matches all paths.
 pub(super) fn get(ctx: &ReadContext<'_>, prefix: Option<&str>, out: &mut Vec<u8>) {
     // "Blank" as Java defines it: no character above U+0020.
     let is_blank = |text: &str| text.chars().all(|c| c <= ' ');

@@ -7,6 +7,7 @@ use super::multi::{self, Dialect, MultiOp};
 use super::{Write, keeper};
 use crate::auth::{Id, scheme};
 
+/// What a learner must know about a write to forward it.
 pub struct Forwarding {
     /// The work and memory that the request may cost the leader beyond its own size, in bytes of
     /// plain writes. Not based on the local tree, because the leader's tree may differ by then.
@@ -27,6 +28,8 @@ const PART_WEIGHT: usize = 1 << 10;
 const PARTS_MAX: usize = 512;
 
 impl Forwarding {
+    /// Estimates the weight of a request from its body and the client's identities, and finds out
+    /// whether the request uses Keeper's extensions.
     pub fn of(op: Write, body: &[u8], ids: &[Id]) -> Forwarding {
         let mut is_extended = keeper::covers(op.code());
         let weight = match op {
@@ -58,6 +61,7 @@ impl Forwarding {
     }
 }
 
+/// The weight of one operation of a multi, without the `PART_WEIGHT` that all operations have.
 fn part_weight(part: &MultiOp<'_>, ids: &[Id]) -> usize {
     match part {
         MultiOp::Create(_, r, _)

@@ -92,6 +92,7 @@ pub enum Route {
     Refused,
 }
 
+/// Classifies a client's request by its opcode.
 pub fn route(code: OpCode) -> Route {
     if let Some(read) = Read::of(code) {
         return Route::Read(read);

@@ -7,6 +7,7 @@ use base::ids::{ServerId, Zxid};
 use proto::membership::Membership;
 use proto::membership::change::MembershipLimits;
 
+/// A leader's view of the configurations and of its followers, for validating a reconfig.
 pub struct Members {
     id: ServerId,
     pub limits: MembershipLimits,

@@ -174,6 +174,7 @@ impl WorkMeter {
         self.entries.get() * ENTRY_BYTES
     }
 
+    /// Charges one check of `acl` against `ids`.
     fn count(&self, acl: &[AclEntry], ids: &[Id]) -> Result<(), ErrorCode> {
         let entries = auth::weight(acl);
         self.entries.set(self.entries.get() + entries + ids.len());

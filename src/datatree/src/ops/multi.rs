@@ -335,6 +335,7 @@ fn read_part<'a>(body: &mut &'a [u8]) -> Result<(OpCode, &'a [u8]), jute::Error>
     }
 }
 
+/// Whether a multi transaction has an error among its sub-transactions.
 fn has_failed(mut body: &[u8]) -> Result<bool, jute::Error> {
     let count: i32 = jute::read(&mut body)?;
     for _ in 0..count {

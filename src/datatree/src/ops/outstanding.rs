@@ -195,7 +195,9 @@ impl Pending {
         Some(if self.is_empty() { now } else { self.digest })
     }
 
-    /// Records a change. The root has a single entry, whether the path is "" or "/".
+    /// Queues the new state of a znode as the latest change of its path, and updates the predicted
+    /// digest and the bookkeeping of ephemerals. `change` must still have the digest of the znode's
+    /// previous state. The root has a single entry, whether the path is "" or "/".
     pub fn put(
         &mut self,
         tree: &Tree,
@@ -283,6 +285,8 @@ impl Pending {
         self.newest.reserve(changes, hash);
     }
 
+    /// Begins the validation of a request. Either [`Pending::keep`] or [`Pending::roll_back`] must
+    /// follow.
     pub fn begin(&mut self) {
         assert!(
             self.undo.is_none(),
@@ -295,6 +299,7 @@ impl Pending {
         });
     }
 
+    /// Keeps the changes since [`Pending::begin`].
     pub fn keep(&mut self) {
         self.undo = None;
     }
@@ -389,6 +394,8 @@ impl Pending {
         )
     }
 
+    /// Removes a change that has left the queue from the bookkeeping of ephemerals, and keeps the
+    /// buffer of its path for reuse.
     fn retire(&mut self, number: u64, outstanding: OutstandingChange) {
         self.count_ephemeral(outstanding.zxid, &outstanding.path, &outstanding.node, -1);
         if let Some(owner) = outstanding.node.ephemeral_session() {

@@ -40,6 +40,8 @@ const TEXT_BYTES_MAX: usize = 512;
 /// Limit on the number of entries, which are sorted on every update. Only four are meaningful.
 const TEXT_ENTRIES_MAX: usize = 16;
 
+/// Rejects data for a limits or stats znode that is malformed or too long. Accepts any data for
+/// other znodes.
 fn check_text(path: &str, data: Option<&[u8]>) -> Result<(), ErrorCode> {
     let is_quota = limited_path(path).or(tracked_path(path)).is_some();
     let is_long = |data: &[u8]| {
@@ -95,7 +97,10 @@ fn quota_of(tree: &Tree, path: &str) -> Option<(QuotaLimits, QuotaUsage)> {
     Some((limits, usage))
 }
 
-/// Checks against the usage in the tree. Outstanding writes are not counted, so the limit may be
+/// Checks that adding `count` znodes and `bytes` bytes at `path` stays within the nearest quota.
+/// Exceeding a hard limit fails the write, and exceeding a soft limit logs a warning.
+///
+/// The check uses the usage in the tree. Outstanding writes are not counted, so the limit may be
 /// slightly exceeded, as in Java.
 fn check(ctx: &WriteContext<'_>, path: &str, count: i64, bytes: i64) -> Result<(), ErrorCode> {
     if !ctx.rules.enforces_quota() {
@@ -121,6 +126,8 @@ fn check(ctx: &WriteContext<'_>, path: &str, count: i64, bytes: i64) -> Result<(
     Ok(())
 }
 
+/// Updates the quotas after a create. A new limits znode activates a quota, and a new stats znode
+/// gets the actual usage. The znode is then charged to the nearest quota, if any.
 pub(super) fn on_created(tree: &mut Tree, path: &str, data: Option<&[u8]>) {
     if let Some(limited) = limited_path(path) {
         tree.quotas.mark(limited);
@@ -148,6 +155,7 @@ pub(super) fn on_changed(tree: &mut Tree, path: &str, old_len: usize, new_len: u
     }
 }
 
+/// Adds to the usage in the stats znode of the nearest quota at or above `path`.
 fn charge(tree: &mut Tree, path: &str, count: i64, bytes: i64) {
     let Some(limited) = tree.quotas.deepest(path) else {
         return;

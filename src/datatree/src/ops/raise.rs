@@ -73,6 +73,8 @@ fn permissions(number: Number) -> &'static [i32] {
     }
 }
 
+/// Sets the znode's sequence counter to `target`. Appends a multi that creates a child with that
+/// parent cversion, and deletes the child again.
 fn raise_counter(
     ctx: &mut WriteContext<'_>,
     path: &str,
@@ -116,6 +118,8 @@ fn raise_counter(
     Ok(OpCode::MULTI)
 }
 
+/// Appends a setData with the znode's current data and the version `target`. Fails with BadVersion
+/// while a change of the data is outstanding.
 fn raise_data_version(
     ctx: &mut WriteContext<'_>,
     path: &str,
@@ -136,6 +140,7 @@ fn raise_data_version(
     Ok(OpCode::SET_DATA)
 }
 
+/// Appends a setACL with the znode's current ACL and the ACL version `target`.
 fn raise_acl_version(
     ctx: &mut WriteContext<'_>,
     path: &str,

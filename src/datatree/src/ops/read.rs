@@ -23,9 +23,9 @@ use crate::tree::Tree;
 use crate::tree::first_names::{FirstNames, Page};
 use crate::tree::watch::Modes;
 
-/// Appends the response body to `out` and `ctx.shared`. On error `out` may hold a partial response,
-/// which the caller removes. `events` receives the notification frames that must be sent before the
-/// response.
+/// Executes a read. Appends the response body to `out` and `ctx.shared`. On error `out` may hold a
+/// partial response, which the caller removes. `events` receives the notification frames that must
+/// be sent before the response.
 #[inline]
 pub fn read(
     ctx: &mut ReadContext<'_>,
@@ -38,6 +38,7 @@ pub fn read(
     dispatch(ctx, op, body, out, events).inspect_err(|_| ctx.shared.truncate(shared_bytes))
 }
 
+/// Decodes the request's body, and appends the response of that operation.
 fn dispatch(
     ctx: &mut ReadContext<'_>,
     op: Read,
@@ -196,6 +197,7 @@ pub fn put_stat(out: &mut Vec<u8>, stat: &Stat) {
     out.extend_from_slice(&stat.to_bytes());
 }
 
+/// Appends a znode's data, and returns the stat. Falls back to the virtual znodes under `/keeper`.
 fn put_data(ctx: &mut ReadContext<'_>, path: &str, out: &mut Vec<u8>) -> Result<Stat, ErrorCode> {
     let Some(node) = ctx.tree.get(path) else {
         let data = keeper::data(ctx, path).ok_or(ErrorCode::NO_NODE)?;
@@ -248,6 +250,8 @@ pub(super) const RESPONSE_BYTES_MAX: usize = 1 << 30;
 /// The cost of visiting one child for a listing, in comparisons.
 pub(super) const LISTED_CHILD_COST: usize = 8;
 
+/// Appends the list of a znode's children, sets a child watch if `watch` is true, and returns the
+/// znode's stat. Falls back to the virtual znodes under `/keeper`.
 pub(super) fn children(
     ctx: &mut ReadContext<'_>,
     path: &str,
@@ -289,6 +293,8 @@ pub(super) fn children(
 const PAGE_NAMES_MAX: usize = 10_000;
 const PAGE_BYTES_MAX: usize = 512 << 10;
 
+/// Appends one page of a znode's children: the first names in sorted order after `request.after`.
+/// The server keeps no cursor, so each page visits all children.
 fn put_page(
     ctx: &ReadContext<'_>,
     request: &GetChildrenPageRequest<'_>,
@@ -324,6 +330,8 @@ fn put_page(
     Ok(())
 }
 
+/// Appends a znode's ACL, as far as the client may see it, and the stat. With `shows_kind`, the
+/// stat's owner is the stored value, which marks containers and TTL znodes.
 fn get_acl(
     ctx: &ReadContext<'_>,
     path: &str,
@@ -394,8 +402,9 @@ impl MultiReadLimits {
     }
 }
 
-/// Logs which limit a multiRead exceeded, since ClickHouse shows its user only "Bad arguments".
-/// ZooKeeper has these limits only since 3.9.7, so a previously working client may hit them.
+/// Returns the error for a multiRead that exceeds the setting `key`, and logs that key, since
+/// ClickHouse shows its user only "Bad arguments". ZooKeeper has these limits only since 3.9.7, so
+/// a previously working client may hit them.
 #[cold]
 pub(super) fn refuse_multi_read(ctx: &ReadContext<'_>, key: &str) -> ErrorCode {
     let session = ctx.session;
@@ -409,6 +418,9 @@ const COUNT_BYTES: usize = 4;
 /// The reads in ZooKeeper's multiRead set no watch, whatever the request says.
 const NO_WATCH: bool = false;
 
+/// Executes a multiRead of getData and getChildren operations. A read that fails gets an error
+/// result, and the later reads still run. A client that knows Keeper's extensions gets Keeper's
+/// multiRead instead.
 fn multi_read(ctx: &mut ReadContext<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), ErrorCode> {
     if ctx.is_extended.load(Ordering::Relaxed) {
         return keeper::multi_read(ctx, body, out);

@@ -27,6 +27,7 @@ impl WatchTable for Watches {
     }
 }
 
+/// The tree, the settings and the client's state that a read needs.
 pub struct ReadContext<'a> {
     pub tree: &'a Tree,
     /// Locked only by requests that need it.
@@ -48,6 +49,8 @@ impl<'t> ReadContext<'t> {
         added.map_err(|Full| ErrorCode::QUOTA_EXCEEDED)
     }
 
+    /// Fails with NoAuth unless the znode's ACL grants the client `perm`. Also fails if the request
+    /// has exceeded its limit of work.
     pub(super) fn allow(&self, node: &Node, perm: i32) -> Result<(), ErrorCode> {
         if self.tree.acl_is_open(node) {
             return Ok(());

@@ -57,6 +57,8 @@ pub(super) fn check(
     })
 }
 
+/// Validates a reconfig, and appends its record: a setData of the configuration znode. Also records
+/// the new membership as proposed, which blocks further reconfigs until the membership is active.
 fn propose(
     ctx: &mut WriteContext<'_>,
     request: &ReconfigRequest<'_>,
@@ -112,6 +114,7 @@ fn requester(ctx: &WriteContext<'_>) -> String {
     format!("session {} ({})", ctx.session, names.join(", "))
 }
 
+/// Logs the proposed change, and warns of new voters that are not synced with the leader.
 fn log_proposal(members: &Members, next: &Membership, requester: &str) {
     let last = members.last_seen();
     let voters = |of: &Membership| ServerId::list(of.voter_ids());
@@ -136,6 +139,10 @@ fn log_proposal(members: &Members, next: &Membership, requester: &str) {
     }
 }
 
+/// Computes the membership that the request asks for, with this transaction's zxid as its version.
+/// Refuses on a standalone server, during another reconfig, and if the request is invalid or
+/// expects another version. Also refuses if an old Java member might be unable to read the result,
+/// or if no quorum of the new voters is synced with the leader.
 fn next_members(
     ctx: &WriteContext<'_>,
     request: &ReconfigRequest<'_>,
@@ -190,7 +197,7 @@ fn next_members(
     })
 }
 
-/// Applied like setData. The response contains the new configuration.
+/// Applies a reconfig like a setData. The response contains the new configuration.
 pub(super) fn apply<'a>(
     cx: &mut Apply<'_, impl ChangeListener>,
     body: &mut &'a [u8],

@@ -11,6 +11,8 @@ use super::{ChangeListener, put, valid_path};
 use crate::auth::perm;
 use crate::tree::acl::{self, AclList};
 
+/// Validates a setACL, appends its record with the expanded ACL and the new ACL version, and
+/// records the outstanding change.
 pub(super) fn check(
     ctx: &mut WriteContext<'_>,
     request: &SetAclRequest<'_>,

@@ -10,6 +10,8 @@ use super::write_context::{WriteContext, next_version};
 use super::{ChangeListener, put, quota, valid_path};
 use crate::auth::perm;
 
+/// Validates a setData, appends its record with the new version, and records the outstanding
+/// change.
 pub(super) fn check(
     ctx: &mut WriteContext<'_>,
     request: &SetDataRequest<'_>,

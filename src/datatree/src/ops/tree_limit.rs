@@ -17,6 +17,8 @@ use crate::tree::Tree;
 const RESERVED_PART: usize = 16;
 const LOG_PAUSE: Duration = Duration::from_mins(1);
 
+/// The memory limit for the tree: the lower of this server's own limit and, on a leader, those of
+/// the other voters.
 pub struct TreeLimit {
     account: Account,
     /// On a leader: the lowest limit of the other voters' tree accounts.
@@ -65,19 +67,23 @@ impl TreeLimit {
         }
     }
 
+    /// Whether the tree stays within both limits, for the content and for all its memory, after
+    /// growing by `growth` bytes.
     fn fits(&self, tree: &Tree, growth: isize) -> bool {
         tree.content_bytes().saturating_add_signed(growth) <= self.content_bytes_max()
             && tree.memory_bytes().saturating_add_signed(growth) <= self.memory_bytes_max()
     }
 
-    /// While the tree is within a tenth of a limit: why writes are refused, and what the operator
-    /// can do.
+    /// Says why writes are refused and what the operator can do, if the tree is within a tenth of a
+    /// limit. `None` otherwise.
     pub fn explain_if_nearly_full(&self, tree: &Tree) -> Option<String> {
         let tenth = (self.content_bytes_max() / 10) as isize;
         (!self.fits(tree, tenth)).then(|| self.explain_refusal(tree, tenth))
     }
 
-    /// For a write that does not fit: what takes the memory, and what the operator can do.
+    /// Builds the message for a write of `growth` bytes that does not fit: what takes the memory,
+    /// and what the operator can do. The cause is the content itself, or else the larger of the
+    /// free slots and what a checkpoint holds.
     pub(super) fn explain_refusal(&self, tree: &Tree, growth: isize) -> String {
         let free_slots = tree.free_slot_bytes();
         let checkpoint = tree.checkpoint_bytes();

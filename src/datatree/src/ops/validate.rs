@@ -36,6 +36,7 @@ pub fn validate(zxid: Zxid, bytes: &[u8]) -> Result<(), Invalid> {
     record(op, &mut body).map_err(|error| Invalid::Record { op, error })
 }
 
+/// Checks that `body` begins with a decodable record for a transaction of type `op`.
 pub(super) fn record(op: OpCode, body: &mut &[u8]) -> Result<(), Error> {
     match op {
         _ if op.is_create() => create::read(op, SessionId::NONE, body).map(drop),

@@ -133,6 +133,8 @@ fn paths<'a, 'b>(list: &'a Option<Vec<Text<'b>>>) -> Result<&'a [Text<'b>], Erro
     list.as_deref().ok_or(ErrorCode::MARSHALLING_ERROR)
 }
 
+/// Appends the notification of a change that the client missed while it was disconnected. Such a
+/// notification has no zxid.
 fn put_missed_event(events: &mut Vec<u8>, kind: EventType, path: &str) {
     put_event(events, Zxid::NONE, kind, path);
 }

@@ -11,6 +11,7 @@ use super::{
 };
 use crate::tree::digest;
 
+/// The outcome of turning a request into a transaction.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Written {
     /// The buffer holds a transaction, possibly an error transaction.
@@ -24,8 +25,12 @@ pub enum Written {
 /// Offset of the type in a transaction header.
 const TYPE_AT: usize = 28;
 
-/// Validates a request and appends its transaction to `out`. A rejected request leaves no
-/// outstanding changes.
+/// Validates a request and appends its transaction to `out`: the header, the record and usually a
+/// digest.
+///
+/// A rejected request becomes an error transaction, and leaves no outstanding changes. As in Java,
+/// a malformed request of a local client gets no transaction at all, except for most malformed
+/// multis. A forwarded request always gets one, because the learner waits for it.
 pub fn write(
     ctx: &mut WriteContext<'_>,
     cxid: i32,
@@ -98,6 +103,9 @@ pub fn write(
     }
 }
 
+/// Decodes the request, and calls the check of its operation, which appends the record. Returns the
+/// type of the transaction, which may differ from the request's. Sets `is_extended` if the request
+/// uses Keeper's extensions.
 fn check(
     ctx: &mut WriteContext<'_>,
     op: Write,

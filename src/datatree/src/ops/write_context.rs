@@ -45,10 +45,12 @@ impl WriteContext<'_> {
         self.session_error.map_or(Ok(()), Err)
     }
 
+    /// Fails unless the session may own ephemerals.
     pub(super) fn check_owner(&self) -> Result<(), ErrorCode> {
         self.ephemeral_error.map_or(Ok(()), Err)
     }
 
+    /// The znode at `path`, with all outstanding changes applied.
     pub(super) fn node(&self, path: &str) -> Result<ChangeRecord, ErrorCode> {
         self.pending.get(self.tree, path).ok_or(ErrorCode::NO_NODE)
     }
@@ -58,6 +60,8 @@ impl WriteContext<'_> {
         self.pending.put(self.tree, self.zxid, path, change, effect);
     }
 
+    /// Fails with NoAuth unless the znode's ACL grants the client `perm`. Charges the check to the
+    /// request's limit of work first.
     pub(super) fn allow(&self, node: &ChangeRecord, perm: i32) -> Result<(), ErrorCode> {
         let entries = auth::weight(&node.acl);
         let times = if entries > SHORT_ACL {
@@ -117,6 +121,7 @@ pub(super) fn next_version(current: i32, expected: i32) -> Result<i32, ErrorCode
 /// Size of the digest that follows a transaction's record.
 pub(super) const DIGEST_BYTES: usize = 12;
 
+/// Why a write is rejected.
 pub(super) enum Refusal {
     /// The request is malformed. Consumes a zxid if the request is a multi or comes from a learner.
     Undecodable,

@@ -33,6 +33,7 @@ use self::owner::{Origin, Owner, Ownership};
 /// other members, so whichever member leads expires these sessions.
 pub const RESTORED_TIMEOUT: Duration = Duration::ZERO;
 
+/// One tracked session: its timeout and expiry, its connection, and its owner.
 #[derive(Default)]
 pub struct Session {
     pub id: SessionId,
@@ -155,7 +156,8 @@ impl Session {
         self.heard_at.load(Ordering::Relaxed)
     }
 
-    /// Moves the last sign of life, in either direction, and leaves the expiry alone.
+    /// Replaces the time at which the client was last heard with the result of `change`, which may
+    /// be earlier. Leaves the expiry alone.
     pub fn set_heard(&self, change: impl Fn(SessionTime) -> SessionTime) {
         self.heard_at.update(Ordering::Relaxed, change);
     }
@@ -286,6 +288,7 @@ impl Session {
         self.expires_at.load(Ordering::Relaxed)
     }
 
+    /// The extra time that [`Sessions::prolong`] has granted since the expiry was last renewed.
     pub fn given(&self) -> Duration {
         self.given.load(Ordering::Relaxed)
     }
@@ -330,6 +333,7 @@ impl Table {
 /// whole tick.
 const BUCKETS_PER_TICK: i64 = 8;
 
+/// The table of the sessions that this server tracks, with their queue of expiry checks.
 pub struct Sessions {
     tick: Duration,
     bucket_ms: i64,
@@ -338,7 +342,8 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    /// `server` is the low byte of the server's id. `now` makes session ids differ after a restart.
+    /// Creates an empty table. As in Java, the first session id consists of `server`, the low byte
+    /// of the server's id, and of the time `now`, which makes the ids differ after a restart.
     pub fn new(tick: Duration, server: u8, now: WallTime) -> Sessions {
         let first = (i64::from(server) << 56) | ((now.as_millis() << 16) & 0x00ff_ffff_ffff_0000);
         // As an ephemeral owner this value marks containers, so no session may have it.
@@ -410,7 +415,8 @@ impl Sessions {
         session
     }
 
-    /// Returns the session, and whether it was added.
+    /// Returns the session with this id, and whether it was added. A new session expires one
+    /// `timeout` after `now`. An existing session is not changed.
     fn find_or_add(
         &self,
         scope: Scope,
@@ -471,8 +477,8 @@ impl Sessions {
         self.table.lock().by_id.remove(&id)
     }
 
-    /// Records a sign of life. Another thread may have recorded a later one since the caller read
-    /// the clock.
+    /// Records that the client was heard at `now`, and extends the expiry. Another thread may have
+    /// recorded a later time since the caller read the clock.
     pub fn touch(&self, session: &Session, now: SessionTime) {
         if now > session.heard_at() {
             session.heard_at.fetch_max(now, Ordering::Acquire);
@@ -533,8 +539,11 @@ impl Sessions {
         first.map_or(latest, |(at, _)| latest.min(*at))
     }
 
-    /// Returns one of the sessions that have timed out, in no particular order. It stays tracked
-    /// until it is removed.
+    /// Returns one of the sessions that have timed out, in no particular order. The session stays
+    /// tracked until it is removed, but is not returned again unless a check is scheduled anew, as
+    /// by [`Sessions::keep`] or [`Sessions::prolong`].
+    ///
+    /// A due session that was touched in the meantime moves to the bucket of its new expiry here.
     pub fn next_expired(&self, now: SessionTime) -> Option<Arc<Session>> {
         let mut table = self.table.lock();
         while let Some((at, session)) = table.pop_due(now) {

@@ -72,7 +72,8 @@ impl Ownership {
         };
     }
 
-    /// The client resumes the session, when the leader has prepared everything up to `at`.
+    /// Makes `owner` the owner, because the client has resumed the session there. `at` is the last
+    /// zxid that the leader had prepared by then. A revoked session stays revoked.
     pub fn resume(&mut self, owner: Owner, at: Zxid) {
         match self {
             Ownership::Revoked { resumed_at } => *resumed_at = Some(at),
@@ -80,7 +81,8 @@ impl Ownership {
         }
     }
 
-    /// Returns false if the session was revoked already.
+    /// Revokes the session, so that no server may write in it. Returns false if the session was
+    /// revoked already.
     pub fn revoke(&mut self) -> bool {
         let is_first = !self.is_revoked();
         let resumed_at = self.resumed_at();
@@ -88,7 +90,8 @@ impl Ownership {
         is_first
     }
 
-    /// A request arrives on a connection to this server. Returns whether it may proceed.
+    /// Returns whether a request on a connection to this server may proceed. This server becomes
+    /// the owner of an unclaimed session.
     pub fn claim_here(&mut self) -> bool {
         if *self == Ownership::Unclaimed {
             *self = Ownership::First(Owner::Here);
@@ -96,8 +99,13 @@ impl Ownership {
         self.owner() == Some(Owner::Here)
     }
 
-    /// A learner forwards a write. Returns whether it may proceed. The owner is a server, whichever
-    /// link that server uses.
+    /// Returns whether a write that a learner has forwarded may proceed. That learner becomes the
+    /// owner of an unclaimed session. The owner is a server, whichever link that server uses.
+    ///
+    /// For example, with Ferrokeeper on all servers, a client resumes its session at server 1 when
+    /// the leader has prepared zxid 0x10. A write from server 2 is then refused. A write from
+    /// server 1 passes on the link of the resumption. On another link, the write passes only if
+    /// server 1 joined after 0x10.
     pub fn claim_for(&mut self, origin: Origin) -> bool {
         if *self == Ownership::Unclaimed {
             *self = Ownership::First(Owner::Learner {

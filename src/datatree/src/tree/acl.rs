@@ -46,7 +46,8 @@ struct HashedId {
     id: u32,
 }
 
-/// Id 0 is `world:anyone` with all permissions, which nearly every node has. It is never removed.
+/// The distinct ACLs of a tree by id, each with a count of the nodes that use it. Id 0 is
+/// `world:anyone` with all permissions, which nearly every node has. It is never removed.
 pub(crate) struct AclTable {
     slots: Vec<Option<Slot>>,
     free: Vec<u32>,
@@ -130,6 +131,7 @@ impl AclTable {
         Some(known.id)
     }
 
+    /// Stores an ACL under an unused id, with `nodes` as its reference count.
     fn put(&mut self, id: u32, list: AclList, nodes: u64) {
         let hash = self.seed.hash_one(&list);
         let known = HashedId { hash, id };
@@ -162,6 +164,7 @@ impl AclTable {
         true
     }
 
+    /// Decrements the reference count of an id, and frees the ACL with its last node.
     pub(super) fn release(&mut self, id: u32) {
         if id == OPEN {
             return;
@@ -192,7 +195,7 @@ impl AclTable {
         self.put(id, list, 0);
     }
 
-    /// Call after all nodes are loaded. Frees unreferenced ids.
+    /// Frees the ids that no node refers to. Call after all nodes are loaded.
     pub(super) fn finish_restore(&mut self) {
         for index in 1..self.slots.len() {
             if self.slots[index].as_ref().is_some_and(|s| s.nodes == 0) {

@@ -19,6 +19,7 @@ use super::{NodeId, Set, Tree};
 /// bounds the time under the lock.
 const TAKEN_BYTES_MAX: usize = 1 << 20;
 
+/// What has changed since the last image began, and the state of the image in progress.
 #[derive(Default)]
 pub(super) struct Changes {
     /// Dirty nodes. A slab slot may be listed twice: for a deleted node and for the node that
@@ -175,9 +176,9 @@ impl Tree {
         }
     }
 
-    /// Passes saved copies, and then up to `count` more nodes of the image, to `visit`, which
-    /// returns whether it accepts the node. A refused node ends this call, and is left for a later
-    /// one. Returns whether nodes remain.
+    /// Reads the next part of an image. Passes saved copies, and then up to `count` more nodes of
+    /// the image, to `visit`, which returns whether it accepts the node. A refused node ends this
+    /// call, and is left for a later one. Returns whether nodes remain.
     pub fn take_nodes(
         &self,
         image: &mut Image,
@@ -251,7 +252,8 @@ impl Tree {
         None
     }
 
-    /// Marks a node dirty. Call before modifying the node.
+    /// Marks a node as changed for the next image, and first saves a copy if the current image has
+    /// not read the node yet. Call before modifying the node.
     pub(super) fn mark_dirty(&mut self, id: NodeId) {
         let generation = self.changes.generation;
         if !self.slab.get(id).has_changed(generation) {

@@ -28,8 +28,8 @@ impl Tree {
     }
 }
 
-/// Each name is an allocation of its own. Loading a batch of them first lets their cache misses
-/// overlap.
+/// Passes each node to `visit`, and prefetches the names of a batch of nodes first. Each name is an
+/// allocation of its own, so their cache misses then overlap.
 fn visit_in_batches<'t>(
     mut nodes: impl Iterator<Item = &'t Node>,
     mut visit: impl FnMut(&'t Node),

@@ -9,6 +9,7 @@ use base::ids::Zxid;
 
 use super::{Node, NodeId, Tree};
 
+/// The position of an incremental traversal.
 pub struct Cursor {
     next: u32,
     end: u32,
@@ -70,6 +71,7 @@ impl Cursor {
         self.next < self.end
     }
 
+    /// Whether the slot has an unvisited node that existed when the traversal began.
     fn needs_visit(&self, tree: &Tree, id: NodeId) -> bool {
         let node = tree.slab.get(id);
         let was_visited = |word: &u64| word >> (id.0 % 64) & 1 == 1;

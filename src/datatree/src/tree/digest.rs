@@ -17,6 +17,7 @@ use proto::txn::TxnDigest;
 pub const VERSION: i32 = 2;
 const UNCOUNTED: &str = "/zookeeper/";
 
+/// Whether the node at this path is included in the digest.
 pub fn counts(path: &str) -> bool {
     !path.starts_with(UNCOUNTED)
 }

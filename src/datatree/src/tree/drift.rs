@@ -75,7 +75,12 @@ impl Tree {
         }
     }
 
-    /// Moves the drift to `offset`, if the last transaction can have done that.
+    /// Whether the last transaction can have changed the drift to `offset`. If so, adopts that
+    /// drift.
+    ///
+    /// Each suspect that the transaction has changed or deleted may have taken its old error out of
+    /// the drift, and a changed one may have added a new error. Each persistent znode in `created`
+    /// may have added an error too.
     #[cold]
     fn follow_drift(&mut self, offset: i64, created: &[&str]) -> bool {
         let mut suspects = std::mem::take(&mut self.drift.suspects);
@@ -99,6 +104,8 @@ impl Tree {
         self.drift.follow(offset, &terms)
     }
 
+    /// The node as a suspect, with the error that Java's digest would have. `None` unless the node
+    /// is live, persistent and part of the digest.
     fn suspect(&self, id: NodeId) -> Option<Suspect> {
         let node = self.live_node(id)?;
         let as_container = node.digest.with(&StatPersisted {
@@ -115,6 +122,12 @@ impl Tree {
 
 impl Drift {
     /// Looks for a subset of `terms` that leads to `offset`, from the previous drift or from none.
+    /// If there is one, adopts `offset`, keeps the znodes that the subset adds as suspects, and
+    /// returns true.
+    ///
+    /// For example, the drift is 5, and a multi creates two znodes with the errors 7 and -3. An
+    /// offset of 12 means that the first had the container flag. So does an offset of 7, but Java
+    /// then had nothing outstanding before, and the earlier suspects are dropped.
     fn follow(&mut self, offset: i64, terms: &[Term]) -> bool {
         let chosen = |subset: u32| {
             let numbered = terms.iter().enumerate();

@@ -32,6 +32,7 @@ impl<N: Ord + AsRef<str>> FirstNames<N> {
         }
     }
 
+    /// Offers a name as a candidate for the page.
     pub fn see(&mut self, name: N) {
         if self
             .first_omitted

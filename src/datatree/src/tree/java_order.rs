@@ -9,8 +9,8 @@ use super::Node;
 pub(super) const CHILDREN_MAX: u32 = 24;
 const BUCKETS_MIN: usize = 8;
 
-/// Sorts by bucket, and within a bucket by age. Java's table is larger if the znode once had more
-/// children.
+/// Sorts children as Java's hash table lists them: by bucket, and within a bucket by age. The order
+/// can still differ, because Java's table is larger if the znode once had more children.
 pub(super) fn sorted(mut children: Vec<&Node>) -> Vec<&Node> {
     // The table doubles when it is more than three quarters full.
     let buckets = (children.len() * 4)

@@ -27,7 +27,8 @@ pub struct MissingAcls {
 }
 
 impl MissingAcls {
-    /// Call after the log has been replayed. Visits the znodes only if one has the stand-in.
+    /// Finds the znodes that have the stand-in ACL, or returns `None` if there are none. Call after
+    /// the log has been replayed. Visits the znodes only if one has the stand-in.
     pub fn find(tree: &Tree) -> Option<MissingAcls> {
         let stand_in = tree.acls.id_of(&stand_in())?;
         let mut found = tree.all().filter(|(_, node)| node.acl == stand_in);

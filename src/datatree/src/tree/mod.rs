@@ -190,8 +190,7 @@ impl Tree {
         tree
     }
 
-    // ---
-    // reading --------------------------------------------------------------------------------
+    // --- reading ---
 
     /// Looks up a node by path. "/" and "" both mean the root; no other normalization is done.
     pub fn find(&self, path: &str) -> Option<NodeId> {
@@ -427,7 +426,8 @@ impl Tree {
         self.last
     }
 
-    /// Call once the tree has caught up with the leader's history.
+    /// Records that the leader's epoch begins at the zxid `at`, and starts the digest's grace
+    /// period. Call once the tree has caught up with the leader's history.
     pub fn begin_epoch(&mut self, at: Zxid) {
         self.epoch_began = at;
         self.start_digest_grace();
@@ -449,6 +449,9 @@ impl Tree {
 
     /// Advances the tree to `zxid`, updates its memory charge, and checks its digest. Call after a
     /// transaction is fully applied. `expected` is the digest carried by the transaction, if any.
+    ///
+    /// After a fuzzy snapshot, the digest is not checked before `exact_from`. In the grace period
+    /// that follows, a mismatch is ignored, and the first match ends the period.
     pub fn finish_txn(&mut self, zxid: Zxid, expected: Option<TxnDigest>) {
         self.last = zxid;
         self.update_charge();
@@ -516,9 +519,10 @@ impl Tree {
         self.sessions.get(&session).copied().map(millis)
     }
 
-    // ---
-    // writing --------------------------------------------------------------------------------
+    // --- writing ---
 
+    /// Adds a node, and updates the parent's cversion and pzxid. Changes nothing if the parent is
+    /// missing or the path exists.
     pub fn create(&mut self, new: NewNode<'_>) -> Result<NodeId, CreateError> {
         let (parent_path, name) = path::split(new.path).ok_or(CreateError::NoParent)?;
         let parent = self.find(parent_path).ok_or(CreateError::NoParent)?;
@@ -546,7 +550,8 @@ impl Tree {
         self.delete_with_path(id, &self.path_of(id), zxid);
     }
 
-    /// Like [`Tree::delete`], for a caller that has the node's path.
+    /// Like [`Tree::delete`], for a caller that has the node's path. Unlinks the node from its
+    /// siblings, removes the node from every index and total, and advances the parent's pzxid.
     pub(crate) fn delete_with_path(&mut self, id: NodeId, path: &str, zxid: Zxid) {
         assert_ne!(id, NodeId::ROOT, "the root is never deleted");
         assert_eq!(
@@ -656,6 +661,8 @@ impl Tree {
         self.rehash(id);
     }
 
+    /// Replaces a node's data, and updates the size totals and the CRC of path and data. The caller
+    /// must call `rehash` afterwards.
     fn put_data(&mut self, id: NodeId, data: Option<&[u8]>) {
         self.mark_dirty(id);
         let node = self.slab.get_mut(id);
@@ -772,7 +779,8 @@ impl Tree {
         id
     }
 
-    /// Like [`Tree::insert`], but leaves out the path index.
+    /// Stores the node as the first child of `parent`, and adds the node to the size totals and to
+    /// the set for its kind. Unlike [`Tree::insert`], leaves out the path index.
     fn link(&mut self, parent: NodeId, path: &str, mut node: Node) -> NodeId {
         let name_len = node.name().len();
         let data_len = node.data_len();
@@ -825,6 +833,7 @@ impl Tree {
         self.slab.get(id).dir.as_deref()
     }
 
+    /// Gives the node the part that only a parent has, unless the node has one already.
     fn ensure_dir(&mut self, id: NodeId) {
         if self.slab.get(id).dir.is_some() {
             return;
@@ -843,7 +852,9 @@ impl Tree {
     }
 }
 
-/// The stat as clients see it.
+/// Converts stored fields into the stat that clients see. The stored cversion counts only creates,
+/// while a client's counts deletes too: 3 creates with 1 child left give 5. Containers and TTL
+/// znodes show no owner.
 #[inline]
 pub(crate) fn client_stat(
     stat: &StatPersisted,

@@ -77,6 +77,7 @@ impl Kind {
     }
 }
 
+/// One znode. Siblings form a doubly linked list through `next` and `prev`.
 #[derive(Debug)]
 pub struct Node {
     pub czxid: Zxid,
@@ -313,6 +314,7 @@ impl Node {
         }
     }
 
+    /// Whether the node is included in the tree's digest.
     pub(super) fn counts(&self) -> bool {
         self.flags.has(COUNTS)
     }
@@ -339,7 +341,8 @@ impl Node {
         self.flags.set(CHANGED[generation], true);
     }
 
-    /// Call when a checkpoint has read the node's state for the given generation.
+    /// Clears the dirty bit of this generation, and marks the node as stored. Call when a
+    /// checkpoint has read the node's state for that generation.
     pub(super) fn set_taken(&self, generation: usize) {
         self.flags.swap(CHANGED[generation], STORED);
     }
@@ -402,6 +405,8 @@ impl Default for Slab {
 }
 
 impl Slab {
+    /// Stores a node in the lowest chunk that is not full, and returns the node's id. Reuses the
+    /// chunk's most recently freed slot, if there is one.
     pub(super) fn insert(&mut self, node: Node) -> NodeId {
         let index = self.not_full.peek().map_or(self.chunks.len(), |at| at.0);
         if index == self.chunks.len() {
@@ -437,6 +442,7 @@ impl Slab {
         NodeId(id as u32)
     }
 
+    /// Frees a slot, and returns its node. Releases the chunk if that was its last node.
     pub(super) fn remove(&mut self, id: NodeId) -> Node {
         assert!(self.get(id).is_live(), "a slot is freed twice");
         let index = id.0 as usize / CHUNK;
@@ -465,7 +471,7 @@ impl Slab {
         slots.get(id.0 as usize % CHUNK).unwrap_or(&self.released)
     }
 
-    /// The node must be live.
+    /// Returns a node for modification. The node must be live.
     pub(super) fn get_mut(&mut self, id: NodeId) -> &mut Node {
         &mut self.chunks[id.0 as usize / CHUNK].slots[id.0 as usize % CHUNK]
     }

@@ -9,7 +9,7 @@ pub fn is_reserved(path: &str) -> bool {
     matches!(path, "/" | "/zookeeper" | QUOTA_ROOT | CONFIG)
 }
 
-/// Full validation, required for every path stored in a transaction.
+/// Whether this is a valid znode path. Every path stored in a transaction must pass this check.
 pub fn is_valid(path: &str) -> bool {
     if path == "/" {
         return true;
@@ -30,7 +30,9 @@ pub fn is_valid(path: &str) -> bool {
 /// Fast path that accepts most valid paths: printable ASCII only, and no component that is empty or
 /// starts with a dot.
 fn is_plain(path: &str) -> bool {
-    /// Branch-free, so that the compiler can vectorize the loop.
+    /// Whether all `bytes` are printable ASCII, and no slash is followed by a slash or a dot.
+    /// `before` has the byte that precedes each of `bytes`. Branch-free, so that the compiler can
+    /// vectorize the loop.
     fn are_plain(before: &[u8], bytes: &[u8]) -> bool {
         before
             .iter()

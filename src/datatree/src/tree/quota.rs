@@ -98,8 +98,8 @@ fn entries(text: &str) -> impl Iterator<Item = Option<(&str, i64)>> {
     missing.into_iter().chain(parts.map(entry))
 }
 
-/// Text after a second `=` is ignored: newer servers write `bytes=10=` to end the part that old
-/// ones read.
+/// Parses one `name=number` entry. Text after a second `=` is ignored: newer servers write
+/// `bytes=10=` to end the part that old ones read.
 fn entry(part: &str) -> Option<(&str, i64)> {
     // Java's split drops trailing empty strings. So `count=` has no second part, while `count==3`
     // has an empty one.

@@ -102,7 +102,7 @@ impl Tree {
         self.acls.id_bound()
     }
 
-    /// `None` if the id is unused.
+    /// The ACL with this id, or `None` if the id is unused.
     pub fn acl_with_id(&self, id: u32) -> Option<&AclList> {
         self.acls.find(id)
     }
@@ -135,6 +135,9 @@ impl Tree {
         Ok(())
     }
 
+    /// Adds a stored node to the tree, but not to the path index, and marks the node as clean. The
+    /// path "/" overwrites the existing root. `find_parent` looks up any parent other than the
+    /// root.
     fn restore_unindexed(
         &mut self,
         path: &str,

@@ -69,7 +69,8 @@ impl Tree {
             .resize(bytes);
     }
 
-    /// Follows the tree's size in steps, so that most transactions touch no shared counter.
+    /// Updates the charge to the memory account, once the tree's size differs from it by a whole
+    /// step. So most transactions touch no shared counter.
     #[inline]
     pub(super) fn update_charge(&mut self) {
         let bytes = self.memory_bytes();

@@ -106,6 +106,7 @@ pub fn response_charge_max(account: &Account) -> usize {
 }
 
 impl Drop for TreeRef {
+    /// Charges the value to the responses' account, if a response still refers to the value.
     fn drop(&mut self) {
         let large = &self.0;
         if Arc::strong_count(large) > 1

@@ -51,6 +51,8 @@ pub(crate) fn visits_every_child(body: &[u8]) -> bool {
         .is_ok_and(|request| Filter::of(request.filter) != Ok(Filter::All))
 }
 
+/// Appends the response to a filteredList: the names of the children that pass the filter, and the
+/// parent's stat.
 pub(crate) fn filtered(
     ctx: &mut ReadContext<'_>,
     request: &FilteredListRequest<'_>,
@@ -90,6 +92,9 @@ fn virtual_children(ctx: &ReadContext<'_>, path: &str) -> Option<Vec<String>> {
     Some(names.map(|name| format!("{path}/{name}")).collect())
 }
 
+/// Appends the response to a listWithStatsAndData: the children's names, the parent's stat, a list
+/// of the children's stats, and a list of their data. A list that the client has not asked for is
+/// empty.
 pub(crate) fn with_stats_and_data(
     ctx: &mut ReadContext<'_>,
     request: &ListWithStatsAndDataRequest<'_>,

@@ -122,6 +122,7 @@ impl Rules {
     }
 }
 
+/// Whether the opcode is one of ClickHouse Keeper's extensions.
 pub fn covers(op: OpCode) -> bool {
     (OpCode::FILTERED_LIST..=OpCode::LIST_RECURSIVE).contains(&op)
 }

@@ -13,6 +13,9 @@ use super::super::{LIMIT_EXCEEDED, Read, estimate_response_bytes, put, read};
 use crate::auth::Id;
 use crate::tree::{NodeId, Tree};
 
+/// Executes the reads in `body` in order, and appends a header and a result for each. A read that
+/// fails has only a header, with the error, and the later reads still run. A malformed request or
+/// an exceeded limit fails the whole multiRead.
 pub(crate) fn multi_read(
     ctx: &mut ReadContext<'_>,
     body: &[u8],

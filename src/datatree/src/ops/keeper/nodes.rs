@@ -92,6 +92,8 @@ pub(crate) fn data(ctx: &ReadContext<'_>, path: &str) -> Option<Vec<u8>> {
     Some(data)
 }
 
+/// The data of the virtual znode at `path`. `None` if there is no such znode, if the extensions are
+/// not advertised, or if a real `/keeper` exists.
 fn content(ctx: &ReadContext<'_>, path: &str) -> Option<Vec<u8>> {
     let name = path.strip_prefix(TOP)?;
     if !ctx.rules.extensions.are_advertised() || ctx.tree.find(TOP).is_some() {

@@ -48,7 +48,9 @@ pub fn answer<'a>(
 
 type Part<'p, 'a> = ((OpCode, &'a str), &'p (OpCode, Applied<'a>));
 
-/// Consumes all sub-transactions of one operation.
+/// Consumes all sub-transactions of one extended operation, and returns the operation's result. The
+/// last of them is the first that is an error or has the request's path. For example, a recursive
+/// removal of `/a` may have the deletes of `/a/b` and `/a`, and gets one result.
 fn take_result<'p, 'a: 'p>(
     request: &ExtendedRequest<'a>,
     parts: &mut impl Iterator<Item = Part<'p, 'a>>,

@@ -59,9 +59,10 @@ impl<'a> ExtendedRequest<'a> {
     }
 }
 
-/// Appends the request's sub-transactions and returns their count. Only the last one has the
-/// request's path, which lets `responses` map them back to the request. A no-op is encoded as a
-/// check. `bytes_before` is the size of the multi so far.
+/// Validates one extended operation, appends its sub-transactions and returns their count. Only the
+/// last one has the request's path, which lets `responses` map them back to the request. An
+/// operation that succeeds without a change, such as a tryRemove of a missing znode, is encoded as
+/// a check. `bytes_before` is the size of the multi so far.
 pub(crate) fn check(
     ctx: &mut WriteContext<'_>,
     request: &ExtendedRequest<'_>,

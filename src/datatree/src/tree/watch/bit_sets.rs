@@ -26,6 +26,7 @@ pub(super) struct Block {
 }
 
 impl Block {
+    /// The numbers of the block's watchers, in ascending order.
     pub(super) fn numbers(mut self) -> impl Iterator<Item = u32> {
         iter::from_fn(move || {
             let number = self.word * u64::BITS + self.bits.trailing_zeros();
@@ -83,6 +84,8 @@ impl WatcherSet {
         }
     }
 
+    /// Flips a watcher's bit in the block for these modes. Adds the block if it is missing, and
+    /// removes a block that becomes empty.
     fn toggle(&mut self, number: u32, modes: Modes) {
         let word = number / u64::BITS;
         let bits = 1 << (number % u64::BITS);

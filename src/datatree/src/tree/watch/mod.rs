@@ -205,6 +205,9 @@ impl Watches {
         }
     }
 
+    /// Adds watch modes for a connection on a path. Fails if the connection's watches would then
+    /// take more than `TIMES_FREE_MAX` times the memory that is left. A watch that needs no more
+    /// memory is always added.
     pub fn add(&mut self, conn: ConnId, path: &str, modes: Modes) -> Result<(), Full> {
         let watch = self.look_up(conn, path, self.by_path.hash(path));
         let growth =
@@ -370,7 +373,8 @@ impl Watches {
         }
     }
 
-    /// Collects the connections with recursive watches on ancestors of `path`.
+    /// Fills the cache `above`, unless it is for the same parent already. Collects the connections
+    /// with recursive watches on ancestors of `path`.
     fn collect_recursive(&mut self, path: &str) {
         let parent = match path.rfind('/') {
             Some(0) if path.len() > 1 => "/",
@@ -521,8 +525,9 @@ impl Watches {
         self.charge.resize_in_steps(self.bytes());
     }
 
-    /// The part of [`Watches::change`] that updates the path's entry. Returns the path, and whether
-    /// it is still watched.
+    /// Updates the path's set of watchers and the index of recursive watches, and invalidates the
+    /// caches. This is the path's half of [`Watches::change`]. Returns the path, and whether it is
+    /// still watched.
     #[inline(always)]
     fn change_path(&mut self, at: u32, number: u32, before: Modes, after: Modes) -> (&str, bool) {
         let (path, watchers) = self.paths.get_mut(at);
@@ -557,9 +562,10 @@ impl Watches {
         self.charge.account().limit().saturating_sub(self.bytes())
     }
 
-    /// The connections to close and the bytes that each holds, if the budget is exhausted and those
-    /// hold far more than they could get now. A growing tree lowers the limit, and would otherwise
-    /// leave no watches for anybody else.
+    /// Selects the connections to close when the budget is exhausted, each with the bytes that it
+    /// holds. Takes the largest holders first, until enough would be free, and only those that hold
+    /// far more than they could get now. A growing tree lowers the limit, and would otherwise leave
+    /// no watches for anybody else.
     pub fn to_evict(&self) -> Vec<(ConnId, usize)> {
         let limit = self.charge.account().limit();
         let mut excess = (self.bytes() + limit / EXHAUSTED_PART).saturating_sub(limit);

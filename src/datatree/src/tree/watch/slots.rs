@@ -58,7 +58,7 @@ impl<T> Slots<T> {
     pub(super) const ENTRY_BYTES: usize =
         size_of::<SlotEntry<T>>() + size_of::<Chunk<T>>() / PLACES;
 
-    /// Returns the entry's number.
+    /// Adds an entry, and returns the entry's number.
     pub(super) fn insert(&mut self, name: &str, value: T) -> u32 {
         let index = self.vacant.first().copied().unwrap_or(self.chunks.len());
         if index == self.chunks.len() {
@@ -76,6 +76,8 @@ impl<T> Slots<T> {
         self.change(number as usize / PLACES, |chunk| chunk.remove(number))
     }
 
+    /// Calls `change` on a chunk, and updates the byte count and the set of vacant chunks.
+    /// Allocates the chunk first if necessary, and frees a chunk that ends up empty.
     fn change<R>(&mut self, index: usize, change: impl FnOnce(&mut Chunk<T>) -> R) -> R {
         let slot = &mut self.chunks[index];
         self.bytes -= slot.as_ref().map_or(0, |chunk| chunk.bytes());
@@ -171,7 +173,7 @@ impl<T> Chunk<T> {
         self.entries.len() == PLACES || self.names_len >= NAMES_BYTES_MAX
     }
 
-    /// Returns the entry's place.
+    /// Adds an entry to this chunk, which must not be full, and returns the entry's place.
     fn insert(&mut self, name: &str, value: T) -> u8 {
         if self.names.capacity() - self.names.len() < name.len() {
             self.repack(name.len() + self.names_len / 4);
@@ -188,6 +190,8 @@ impl<T> Chunk<T> {
         place
     }
 
+    /// Removes an entry, and moves the last entry into the gap. Shrinks both vectors if they are
+    /// mostly unused.
     fn remove(&mut self, number: u32) -> T {
         let position = self.position(number);
         let entry = self.entries.swap_remove(position);
@@ -208,6 +212,8 @@ impl<T> Chunk<T> {
         entry.value
     }
 
+    /// Copies the names of the current entries into a new buffer, with space for `spare_bytes`
+    /// more.
     fn repack(&mut self, spare_bytes: usize) {
         let mut names = String::with_capacity(allocated(self.names_len + spare_bytes));
         if self.names.len() == self.names_len {
