@@ -121,6 +121,8 @@ impl Greeting {
     }
 }
 
+/// Splits the `host:port|host:port` list of an initial message, and drops wildcard addresses. One
+/// malformed address fails the whole list.
 fn parse_addresses(text: &str) -> Result<Vec<String>, GreetingError> {
     let mut addresses = Vec::new();
     for address in text.split('|') {

@@ -53,8 +53,9 @@ impl Command {
             .or_else(|| Command::parse(str::from_utf8(input.get(..Command::LEN)?).ok()?))
     }
 
-    /// Our own commands have a long form, which Java takes for `srvr`. Java logs a stack trace for
-    /// an unknown command, and a server without a quorum does not tell whether it is Java.
+    /// The bytes that a client sends for this command. Our own commands have a long form, which
+    /// Java takes for `srvr`. Java logs a stack trace for an unknown command, and a server without
+    /// a quorum does not tell whether it is Java.
     pub fn encode(self) -> &'static [u8] {
         match self {
             Command::TelnetClose => b"\xff\xf4\xff\xfd",

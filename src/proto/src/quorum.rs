@@ -225,8 +225,8 @@ impl QuorumPacket {
     }
 }
 
-/// Links refer to a transaction of at least this size instead of copying it, and are charged for
-/// its length. Such a transaction must not be a slice of a much larger buffer.
+/// The size from which links refer to a transaction instead of copying it. A link is charged for
+/// the transaction's length, so such a transaction must not be a slice of a much larger buffer.
 pub const SHARED_TXN_BYTES_MIN: usize = 64 << 10;
 
 const NULL: i32 = -1;
@@ -321,6 +321,7 @@ impl LastIds {
     }
 }
 
+/// Why a scan has found no complete packet.
 enum Stop {
     /// At least this many more bytes are needed.
     Missing(usize),
@@ -345,6 +346,7 @@ impl<'a> Scan<'a> {
         }
     }
 
+    /// Finds the parts of the packet at the start of the input, without copying them.
     fn packet(&mut self, progress: &mut DecoderState) -> Result<Shape, Stop> {
         self.kind = PacketKind(self.i32()?);
         let zxid = Zxid(i64::from_be_bytes(self.array()?));
@@ -362,6 +364,9 @@ impl<'a> Scan<'a> {
         })
     }
 
+    /// Skips `count` identities, and returns the offset at which they begin. Resumes after the
+    /// identities that `progress` has from earlier calls, so that a long list that arrives in
+    /// pieces is scanned only once.
     fn ids(&mut self, count: i32, progress: &mut DecoderState) -> Result<usize, Stop> {
         let kind = self.kind;
         let too_many = Stop::Wrong(PacketError::Ids { kind, count });
@@ -390,6 +395,8 @@ impl<'a> Scan<'a> {
         Ok((scheme, self.range("id of authinfo")?))
     }
 
+    /// Skips a length-prefixed field, and returns the position of its bytes, or `None` for null.
+    /// `field` names the field in an error.
     fn range(&mut self, field: &'static str) -> Result<Option<Range>, Stop> {
         let claimed = self.i32()?;
         match usize::try_from(claimed) {
@@ -637,6 +644,7 @@ impl QuorumPacket {
         QuorumPacket::with_data(kind, zxid, data)
     }
 
+    /// Unwraps a field that was read from the packet's data, or fails with `reason`.
     fn require<T, E>(&self, part: Result<T, E>, reason: &'static str) -> Result<T, PacketError> {
         part.map_err(|_| self.data_error(reason))
     }

@@ -16,9 +16,9 @@ use crate::ErrorCode;
 pub struct AdminCommand(pub i32);
 
 impl AdminCommand {
-    /// An `admin::diagnoses::query::Query`. The request and the response are JSON.
+    /// Runs an `admin::diagnoses::query::Query`. The request and the response are JSON.
     pub const QUERY: AdminCommand = AdminCommand(1);
-    /// [`LogLevelRequest`] and [`LogLevelResponse`].
+    /// Reads or sets the log level, with [`LogLevelRequest`] and [`LogLevelResponse`].
     pub const LOG_LEVEL: AdminCommand = AdminCommand(2);
     /// Drains a member, or ends the drain, with the records of [`crate::additions::drain`].
     pub const DRAIN: AdminCommand = AdminCommand(3);
@@ -26,10 +26,11 @@ impl AdminCommand {
     /// Reads the settings. No body. The response is a zoo.cfg with the values in force, without
     /// secrets.
     pub const SETTINGS: AdminCommand = AdminCommand(5);
-    /// [`crate::additions::drain::RebalanceRequest`], and its response.
+    /// Closes connections so that their clients move to other members, with
+    /// [`crate::additions::drain::RebalanceRequest`] and its response.
     pub const REBALANCE: AdminCommand = AdminCommand(9);
-    /// A session. The response is its timeout in milliseconds, or -1 if the leader knows no such
-    /// session.
+    /// Revokes the session in the body. The response is its timeout in milliseconds, or -1 if the
+    /// leader knows no such session.
     pub const REVOKE_SESSION: AdminCommand = AdminCommand(20);
     /// Disconnects the session in the body. The response is whether this member had its connection,
     /// or has ended it as a local session.

@@ -63,7 +63,8 @@ impl HandOverMessage {
         QuorumPacket::with_record(PacketKind::HANDOVER, &numbers)
     }
 
-    /// `None` if the data is malformed, or has the tag of a later release.
+    /// Decodes a HANDOVER packet. `None` if the data is malformed, or has the tag of a later
+    /// release.
     pub fn from_packet(packet: &QuorumPacket) -> Option<HandOverMessage> {
         let [tag, number, ticket]: [i64; 3] = jute::from_slice(packet.data_or_empty()).ok()?;
         Some(match tag {

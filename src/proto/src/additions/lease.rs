@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::quorum::{PacketKind, QuorumPacket, Touch};
 
+/// The data of LEASE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Lease {
     /// How often the sender pings.
@@ -24,7 +25,7 @@ impl Lease {
         QuorumPacket::with_record(PacketKind::LEASE, &self)
     }
 
-    /// `None` for malformed data. Later releases may append fields.
+    /// Decodes a LEASE packet. `None` for malformed data. Later releases may append fields.
     pub fn from_packet(packet: &QuorumPacket) -> Option<Lease> {
         jute::from_slice(packet.data_or_empty()).ok()
     }
@@ -79,6 +80,7 @@ impl IdRange {
     }
 }
 
+/// How long a session's client has not been heard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Silence {
     pub session_id: SessionId,
@@ -99,7 +101,7 @@ impl SessionUpdate {
         QuorumPacket::with_record(PacketKind::SESSIONS, self)
     }
 
-    /// `None` for malformed data. Later releases may append fields.
+    /// Decodes a SESSIONS packet. `None` for malformed data. Later releases may append fields.
     pub fn from_packet(packet: &QuorumPacket) -> Option<SessionUpdate> {
         jute::from_slice(packet.data_or_empty()).ok()
     }

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use crate::quorum::{LearnerInfo, PacketError, PacketKind, QuorumPacket, Touch};
 use crate::{Id, Text, Trailing};
 
-/// Follows the [`LearnerInfo`] in FOLLOWERINFO and OBSERVERINFO.
+/// What a Ferrokeeper learner supports, and how large its tree may be. Follows the [`LearnerInfo`]
+/// in FOLLOWERINFO and OBSERVERINFO.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LearnerFeatures {
     /// ClickHouse Keeper's extensions.
@@ -17,7 +18,7 @@ pub struct LearnerFeatures {
 }
 
 impl LearnerFeatures {
-    /// `None` for a Java learner.
+    /// Reads the features from a learner's greeting. `None` for a Java learner.
     pub fn of(greeting: &QuorumPacket) -> Option<LearnerFeatures> {
         jute::from_slice(greeting.data_or_empty().get(LearnerInfo::LEN..)?).ok()
     }
@@ -43,7 +44,7 @@ pub struct EnsembleFeatures {
 }
 
 impl EnsembleFeatures {
-    /// `None` for a Java leader.
+    /// Reads the features from a leader's packet. `None` for a Java leader.
     pub fn of(packet: &QuorumPacket) -> Option<EnsembleFeatures> {
         jute::from_slice(packet.data_or_empty()).ok()
     }
@@ -153,7 +154,8 @@ impl EpochEnds {
         Self::MAGIC.iter().copied().chain(ends).collect()
     }
 
-    /// Of a Java leader's history only the snapshot's zxid is known.
+    /// Decodes the data of a SNAP whose snapshot is at the zxid `snapshot`. A Java leader sends no
+    /// such data, so of its history only the snapshot's zxid is known.
     pub fn decode(data: &[u8], snapshot: Zxid) -> EpochEnds {
         let Some(data) = data.strip_prefix(Self::MAGIC) else {
             return EpochEnds(vec![snapshot]);
@@ -164,6 +166,11 @@ impl EpochEnds {
 
     /// Whether a learner's log, which ends at `last`, is known to have exactly the transactions up
     /// to `snapshot`. `epoch` is the learner's current epoch.
+    ///
+    /// A snapshot whose counter is 0 stands for the start of an epoch, and is no transaction. If
+    /// the ends are 0x300000000 and 0x200000007, a log that ends at 0x200000007 is level with the
+    /// snapshot 0x300000000 only if the learner has entered epoch 3. If the ends are 0x300000005
+    /// and 0x200000007, that log is level in any epoch.
     pub fn is_level_with(&self, snapshot: Zxid, last: Zxid, epoch: Epoch) -> bool {
         if snapshot.counter() != 0 {
             return snapshot == last;

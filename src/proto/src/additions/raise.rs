@@ -15,7 +15,8 @@ pub const TRANSIENT_CHILD: &str = "ferrokeeper-load";
 /// The highest value of a [`Number`].
 pub const NUMBER_MAX: i64 = i32::MAX as i64;
 
-/// Only the error code of the response has a meaning.
+/// Asks to raise `number` of the znode at `path` to `target`, if the znode still has the `expected`
+/// versions. Only the error code of the response has a meaning.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaiseRequest<'a> {
     #[serde(borrow)]

@@ -23,7 +23,8 @@ pub struct TaggedEpoch {
 pub struct Timeline(Vec<TaggedEpoch>);
 
 impl Timeline {
-    /// Keeps the member record below 2 KiB, and so within one block of a disk.
+    /// The most epochs that a timeline has. Keeps the member record below 2 KiB, and so within one
+    /// block of a disk.
     pub const EPOCHS_MAX: usize = 64;
 
     /// A timeline with the newest of these epochs. `None` unless they ascend.

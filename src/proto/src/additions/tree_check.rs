@@ -43,7 +43,8 @@ impl TreeCheck {
         QuorumPacket::with_data(PacketKind::TREECHECK, zxid, data)
     }
 
-    /// `None` if the data is malformed, or has the tag of a later release.
+    /// Decodes a TREECHECK packet. `None` if the data is malformed, or has the tag of a later
+    /// release.
     pub fn from_packet(packet: &QuorumPacket) -> Option<TreeCheck> {
         let (tag, digests) = packet.data_or_empty().split_first()?;
         let digest = |at: usize| Some(u64::from_be_bytes(*digests.get(at..)?.first_chunk()?));

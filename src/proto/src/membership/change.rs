@@ -144,7 +144,8 @@ pub fn describe(before: &Membership, after: &Membership) -> String {
     parts.join(", ")
 }
 
-/// `server.5=host:2888:3888;2181`. Text before the last dot is ignored.
+/// Parses one joining server, such as `server.5=host:2888:3888;2181`, which must have a client
+/// port. In the key, text before the last dot is ignored.
 fn parse_joining(text: &str, limits: MembershipLimits) -> Result<ServerLine, ChangeError> {
     let sides: Vec<&str> = parts(text, '=').collect();
     let &[key, value] = &sides[..] else {
@@ -187,6 +188,7 @@ fn number(text: &str) -> Result<ServerId, ChangeError> {
     text.parse().map(ServerId).map_err(unreadable)
 }
 
+/// Maps an invalid membership to the error that Java responds with.
 fn membership_error(error: MembershipError) -> ChangeError {
     let text = error.to_string();
     match error {
@@ -200,6 +202,7 @@ fn membership_error(error: MembershipError) -> ChangeError {
     }
 }
 
+/// Maps an invalid server line to the error that Java responds with.
 fn server_line_error(error: ServerLineError) -> ChangeError {
     let text = error.to_string();
     match error {
@@ -228,6 +231,8 @@ fn take_addresses(line: &ServerLine, taken: &mut Taken) -> Result<(), ChangeErro
     Ok(())
 }
 
+/// A server's quorum, election and client addresses as lower-case `host:port`, each with the
+/// server's id. Leaves out loopback and wildcard addresses.
 fn addresses(line: &ServerLine) -> Vec<(String, ServerId)> {
     let of_peers = line.addresses.iter();
     let of_peers = of_peers.flat_map(|peer| {

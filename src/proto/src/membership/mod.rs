@@ -110,6 +110,7 @@ impl Membership {
         lines
     }
 
+    /// The server, group and weight lines, in the order in which Java prints them.
     fn lines(&self) -> impl Iterator<Item = String> {
         let servers = in_java_order(&self.servers, |id| id.0).map(|(_, line)| line.to_string());
 
@@ -221,6 +222,8 @@ impl Membership {
         Ok(membership)
     }
 
+    /// Adds one line to the membership: `server.N`, `group.N`, `weight.N` or `version`. A repeated
+    /// key replaces the earlier value.
     fn read_line(
         &mut self,
         key: &str,
@@ -260,6 +263,8 @@ impl Membership {
         Ok(())
     }
 
+    /// Checks that the lines fit together: observers need a voter, no server is in two groups, and
+    /// in a hierarchical quorum each voter is in a group.
     fn check(&self) -> Result<(), MembershipError> {
         if self.voters().next().is_none() && !self.servers.is_empty() {
             return Err(MembershipError::OnlyObservers);

@@ -191,6 +191,7 @@ type Parts = (
     Option<ListenAddress>,
 );
 
+/// Parses `MEMBER|MEMBER...[;CLIENT[;SECURE_CLIENT]]`, where either client address may be empty.
 fn grammar(input: &str) -> IResult<&str, Parts> {
     let client_part = || opt(preceded(semicolon, opt(address::listen)));
     let pipe = || delimited(space0, char('|'), space0);
@@ -208,6 +209,7 @@ fn semicolon(input: &str) -> IResult<&str, char> {
     delimited(space0, char(';'), space0).parse(input)
 }
 
+/// Parses `host:quorum_port:election_port[:role]`.
 fn member(input: &str) -> IResult<&str, (PeerAddress, Option<Role>)> {
     let role = alt((
         value(Role::Participant, tag_no_case("participant")),
