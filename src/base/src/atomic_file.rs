@@ -31,6 +31,8 @@ pub fn replace_as(path: &Path, content: &[u8], like: &Path) -> io::Result<()> {
     })
 }
 
+/// Writes and syncs `content` in `<path>.tmp`, renames that file to `path`, and syncs the
+/// directory. `prepare` is called on the temporary file while the file is still empty.
 fn write(
     path: &Path,
     content: &[u8],
@@ -68,7 +70,8 @@ pub fn is_linked(path: &Path) -> bool {
         .is_ok_and(|file| file.is_file() && file.nlink() > 1)
 }
 
-/// Gives up this name of a file that [is linked](is_linked), and whose content does not matter.
+/// Removes `path` if the file [has another hard link](is_linked), so that writing to `path` cannot
+/// change the file under the other name. For a file whose content does not matter.
 pub fn remove_if_linked(path: &Path) -> io::Result<()> {
     if is_linked(path) {
         fs::remove_file(path)

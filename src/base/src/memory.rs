@@ -76,6 +76,8 @@ pub struct MemoryBudget {
 }
 
 impl MemoryBudget {
+    /// Divides `total_bytes` into the accounts. The watches borrow from the tree's unused share,
+    /// and the buffers from the unused shares of both.
     pub fn new(total_bytes: usize) -> MemoryBudget {
         let percent = total_bytes / 100;
         let tree = Account::with_limit(percent * TREE.0);
@@ -241,6 +243,7 @@ impl Reservation {
         self.resize(bytes - bytes % STEP_BYTES);
     }
 
+    /// Sets this reservation to `bytes`, and adds the difference to the account's usage.
     fn update_account(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
         let used = &self.account.0.used;

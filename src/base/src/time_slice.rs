@@ -17,11 +17,11 @@ pub struct TimeSlice {
 }
 
 impl TimeSlice {
-    /// For work that has overtaken a queue. An ordinary batch of requests takes less.
+    /// The slice for work that has overtaken a queue. An ordinary batch of requests takes less.
     pub const BRIEF: Duration = Duration::from_micros(250);
-    /// For work on an I/O thread, or under a lock that requests need.
+    /// The slice for work on an I/O thread, or under a lock that requests need.
     pub const STANDARD: Duration = Duration::from_millis(5);
-    /// For work that is expensive to resume.
+    /// The slice for work that is expensive to resume.
     pub const LONG: Duration = Duration::from_millis(20);
 
     #[inline]
