@@ -77,6 +77,7 @@ kinds! {
     SequenceCounter: "sequence_counter", Warning;
 }
 
+/// One condition that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Alarm {
     pub kind: AlarmKind,
@@ -113,7 +114,7 @@ impl Alarm {
         self
     }
 
-    /// For a condition that began before the alarm is raised.
+    /// Backdates the alarm, for a condition that began before the alarm is raised.
     pub fn since(mut self, since: WallTime) -> Alarm {
         self.since = since;
         self
@@ -170,7 +171,9 @@ impl Alarms {
         }
     }
 
-    /// Logs the alarm if new. Otherwise replaces the text, and keeps the start time.
+    /// Raises an alarm. A new alarm is logged and recorded as an event, unless its kind has reached
+    /// `PER_KIND_MAX`. If the alarm is raised already, for the same kind and member, the new one
+    /// replaces it and keeps the start time.
     pub fn raise(&self, mut alarm: Alarm) {
         let key = (alarm.kind, alarm.member);
         let now = Instant::now();
@@ -217,7 +220,7 @@ impl Alarms {
         self.raised.lock().keys().any(|(raised, _)| *raised == kind)
     }
 
-    /// In the order of [`AlarmKind`].
+    /// The raised alarms, in the order of [`AlarmKind`].
     pub fn list(&self) -> Vec<Alarm> {
         let all = self.raised.lock();
         all.values().map(|raised| raised.alarm.clone()).collect()
@@ -239,6 +242,7 @@ impl Alarms {
         }
     }
 
+    /// Removes the alarms that satisfy `has_ended`, and logs and records the end of each.
     fn end(&self, has_ended: impl Fn(&Raised) -> bool) {
         self.raised.lock().retain(|(kind, member), raised| {
             if !has_ended(raised) {

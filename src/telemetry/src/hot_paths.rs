@@ -127,6 +127,10 @@ impl HotPaths {
         self.rotate(requests, now - since);
     }
 
+    /// Turns the samples of an interval with this many requests into estimates, and stores those.
+    /// Also chooses the next interval's sampling rate, so that the same load fills the samples
+    /// early in that interval. If every request was sampled, the counts are exact and are not
+    /// scaled.
     fn rotate(&self, requests: u64, length: Duration) {
         let every = (requests / (SAMPLES_MAX * PART_OF_TIME)).max(1);
         let every = every.next_power_of_two().min(EVERY_MAX);

@@ -21,6 +21,8 @@ pub struct LineFile {
 }
 
 impl LineFile {
+    /// Appends the records as JSON lines. First rotates a full file, and replaces a file that has
+    /// another hard link with a copy.
     pub(crate) fn append(&self, records: &[impl Serialize]) -> io::Result<()> {
         if records.is_empty() {
             return Ok(());

@@ -34,8 +34,8 @@ pub struct Exposition {
 }
 
 impl Exposition {
-    /// With `has_totals`, each counter is also written with the suffix `_total`, as in ZooKeeper
-    /// 3.10.
+    /// Begins a scrape of the samples named in `wanted`, or of all samples if that is empty. With
+    /// `has_totals`, each counter is also written with the suffix `_total`, as in ZooKeeper 3.10.
     pub fn new(wanted: Vec<String>, has_totals: bool) -> Exposition {
         Exposition {
             wanted,
@@ -57,6 +57,8 @@ impl Exposition {
         self.head = format!("# HELP {name} {name}\n# TYPE {name} {kind}\n");
     }
 
+    /// Writes one sample, unless its name is not wanted. The first sample of a family is preceded
+    /// by the family's header.
     pub fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: f64) {
         let is_wanted = self.wanted.is_empty() || self.wanted.iter().any(|wanted| wanted == name);
         if !is_wanted {

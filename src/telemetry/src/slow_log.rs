@@ -67,7 +67,8 @@ pub struct SlowRequest {
     pub count: u64,
 }
 
-/// The queues have their newest entry first.
+/// The recent slow requests by cause, and the recent stalls of the disk. The queues have their
+/// newest entry first.
 pub struct SlowLog {
     by_cause: Mutex<BTreeMap<Cause, VecDeque<SlowRequest>>>,
     disk_stalls: Mutex<VecDeque<Range<Instant>>>,
@@ -97,14 +98,18 @@ impl SlowLog {
         stalls.push_front(stall);
     }
 
+    /// The total time for which the disk has stalled after `since`.
     pub fn stalled_since(&self, since: Instant) -> Duration {
         let stalls = self.disk_stalls.lock();
         let recent = stalls.iter().take_while(|stall| stall.end > since);
         recent.map(|stall| stall.end - stall.start.max(since)).sum()
     }
 
-    /// Keeps the first requests of each second and the slowest of the others. Returns whether a log
-    /// line is due.
+    /// Records a slow request. Returns whether a log line is due, which is once in each
+    /// `LOG_INTERVAL` for each cause.
+    ///
+    /// Each cause keeps `RECORDS_PER_SECOND` records of one second. Further requests of that second
+    /// are merged into the newest record, which then shows the slowest of them and counts all.
     pub fn add(&self, request: &SlowRequest) -> bool {
         self.counts.add(request.cause, request.count);
 

@@ -65,7 +65,7 @@ impl Stats {
         }
     }
 
-    /// Call about once a second.
+    /// Ends an interval of the recent latencies of writes and syncs. Call about once a second.
     pub fn end_interval(&self, now: Instant) {
         self.recent_writes.end_interval(&self.stages.write, now);
         self.recent_syncs.end_interval(&self.stages.sync, now);

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use base::ids::SessionId;
 use base::time::{Millis, WallTime};
 use serde::{Deserialize, Serialize};
-/// Entries sort by time.
+/// One event of a client, of a session or of the server itself. Entries sort by time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ClientLogEntry {
     #[serde(rename = "unix_ms")]
@@ -40,7 +40,8 @@ impl ClientLogEntry {
         }
     }
 
-    /// `None` unless the event is a connection's record.
+    /// Says in a sentence how the connection ended, and when the client was last heard. `None`
+    /// unless the event is a connection's record.
     pub fn describe_connection(&self) -> Option<String> {
         let ClientEvent::Connection(record) = &self.event else {
             return None;
@@ -135,8 +136,8 @@ pub struct SessionRecord {
     pub paths: Vec<String>,
 }
 
-/// Where members disagree, the greatest state is right: only the member with the connection sees
-/// the request to close.
+/// Whether a session is alive, or how it has ended. Where members disagree, the greatest state is
+/// right: only the member with the connection sees the request to close.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SessionState {

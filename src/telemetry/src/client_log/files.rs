@@ -12,6 +12,8 @@ const ROUTINE: &str = "ferrokeeper/clients";
 /// expiries.
 const INCIDENTS: &str = "ferrokeeper/clients-incidents";
 
+/// Appends expiries and outages to the file of incidents, and all other entries to the routine
+/// file.
 pub(super) fn write(data_dir: &Path, entries: &[ClientLogEntry]) -> io::Result<()> {
     let is_incident = |entry: &&ClientLogEntry| match &entry.event {
         ClientEvent::Session(record) => record.state == SessionState::Expired,

@@ -77,7 +77,8 @@ impl ClientLog {
         read(data_dir).chain(unwritten)
     }
 
-    /// Takes the last connection of an expired session.
+    /// Logs the last connection of an expired session, counts the expiry by that connection's
+    /// state, and queues the entry as an incident.
     pub fn push_expired(&self, mut entry: ClientLogEntry) {
         let connection = entry.describe_connection().unwrap_or_default();
         tracing::info!(
@@ -92,6 +93,7 @@ impl ClientLog {
         self.push(entry);
     }
 
+    /// Queues an entry for the next write. Drops the entry if the queue is full.
     pub fn push(&self, entry: ClientLogEntry) {
         let names = match &entry.event {
             ClientEvent::Session(record) => &record.paths,
@@ -125,7 +127,7 @@ pub fn bounded(names: impl Iterator<Item = String>, bytes_max: usize) -> Vec<Str
     names.take_while(fits).collect()
 }
 
-/// JSON takes six bytes for a control character.
+/// The bytes that a name is charged for. JSON takes six bytes for a control character.
 fn size(name: &str) -> usize {
     size_of::<String>() + name.len() + 5 * name.matches(char::is_control).count()
 }

@@ -13,8 +13,8 @@ use crate::client_log::Outage;
 /// Longer texts are truncated.
 const TEXT_BYTES_MAX: usize = 512;
 
-/// The previous release ignores a new field, but drops all events of a member that sends a new
-/// variant.
+/// Something that has happened to a server. Members exchange events: the previous release ignores a
+/// new field, but drops all events of a member that sends a new variant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum ServerEvent {
@@ -156,8 +156,8 @@ impl ServerEvent {
         )
     }
 
-    /// The other events have a line from the code that detects them, with the addresses, paths or
-    /// users.
+    /// Logs a pause, the loss of a leader or of leadership, and a reload. The other events have a
+    /// line from the code that detects them, with the addresses, paths or users.
     pub(super) fn log(&self) {
         match self {
             ServerEvent::Outage {

@@ -65,6 +65,8 @@ struct Records {
 }
 
 impl Records {
+    /// Appends a record. If its kind has reached the limit, drops the oldest record of that kind
+    /// first.
     fn push(&mut self, record: EventRecord) {
         let is_same_kind = |other: &EventRecord| other.event.kind() == record.event.kind();
         if self.all.iter().filter(|one| is_same_kind(one)).count() >= PER_KIND_MAX
@@ -105,6 +107,8 @@ impl Default for Events {
 }
 
 impl Events {
+    /// Records an event at the current time, and counts it. An outage also goes into the client
+    /// log.
     pub fn record(&self, event: ServerEvent) {
         event.log();
         self.counts.add(event.kind(), 1);
@@ -155,13 +159,13 @@ impl Events {
         file.append(&new)
     }
 
-    /// Call at the end of the outage.
+    /// Records an outage that has lasted for `length`. Call at the end of the outage.
     pub fn record_outage(&self, outage: Outage, length: Duration) {
         let length = length.into();
         self.record(ServerEvent::Outage { outage, length });
     }
 
-    /// The oldest event first.
+    /// The recorded events, the oldest first.
     pub fn list(&self) -> Vec<EventRecord> {
         self.records.lock().all.clone()
     }
@@ -179,7 +183,8 @@ impl Events {
             .expose("ferrokeeper_expired_sessions_total", "cause", out);
     }
 
-    /// Calls `wait`, which returns at `until` or earlier unless the process is paused.
+    /// Calls `wait`, and records a pause if this thread or another sleeper is overdue afterwards.
+    /// `wait` must return at `until` or earlier unless the process is paused.
     pub fn sleep(&self, until: Instant, wait: impl FnOnce()) {
         self.pauses.lock().wake_ups.push(until);
         wait();
@@ -200,6 +205,8 @@ impl Events {
         })
     }
 
+    /// Records a pause if the earliest announced wake-up is overdue by at least `PAUSE_MIN`. The
+    /// pause lasts from that wake-up until `now`. Returns the locked detector.
     fn detect_pause(&self, now: Instant) -> MutexGuard<'_, PauseDetector> {
         let mut detector = self.pauses.lock();
         let due = detector.wake_ups.iter().min().copied();

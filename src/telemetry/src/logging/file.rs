@@ -19,7 +19,8 @@ pub fn copy_to(path: PathBuf) {
     }
 }
 
-/// Opens the file for each write, so that logrotate may move the file at any time.
+/// Appends to the log file, if there is one, and first rotates a file that is too large. Opens the
+/// file for each write, so that logrotate may move the file at any time.
 pub(super) fn append(line: &[u8]) -> io::Result<()> {
     let Some(path) = PATH.get() else {
         return Ok(());

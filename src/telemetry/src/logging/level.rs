@@ -13,7 +13,8 @@ use tracing_subscriber::Registry;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::{Context, Layer};
 
-/// Debug lines are not rate-limited, so a forgotten level would fill the disk.
+/// The longest time for which the level can be raised. Debug lines are not rate-limited, so a
+/// forgotten level would fill the disk.
 pub const RAISED_MAX: Duration = Duration::from_hours(24);
 
 /// The most verbose level of the configured filter.
@@ -40,7 +41,7 @@ pub fn state() -> LevelState {
     }
 }
 
-/// Replaces an earlier raise.
+/// Raises the log level until the given time. Replaces an earlier raise.
 pub fn raise(level: Level, until: Instant) {
     update(|_| Some((level, until)));
 }
@@ -49,7 +50,7 @@ pub fn revert() {
     update(|_| None);
 }
 
-/// Call about once a second.
+/// Returns to the configured level if the raised level's time is over. Call about once a second.
 pub fn revert_if_due(now: Instant) {
     if let Some((level, until)) = raised()
         && until <= now
@@ -67,6 +68,8 @@ fn raised() -> Option<(Level, Instant)> {
     *RAISED.lock()
 }
 
+/// Replaces the raised level with the result of `change`, and makes all call sites ask the filter
+/// again.
 fn update(change: impl FnOnce(Option<(Level, Instant)>) -> Option<(Level, Instant)>) {
     // Concurrent rebuilds could leave the older level in the caches.
     static UPDATING: Mutex<()> = Mutex::new(());
@@ -77,7 +80,8 @@ fn update(change: impl FnOnce(Option<(Level, Instant)>) -> Option<(Level, Instan
     tracing::callsite::rebuild_interest_cache();
 }
 
-/// Call sites cache the verdict until the level changes, so a disabled line costs nothing.
+/// Admits the lines that the configured targets or the raised level enable. Call sites cache the
+/// verdict until the level changes, so a disabled line costs nothing.
 pub(super) struct Filter(Targets);
 
 impl Filter {

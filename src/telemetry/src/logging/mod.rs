@@ -85,7 +85,7 @@ pub fn flush() {
     }
 }
 
-/// Takes one formatted line with each write.
+/// Passes each formatted line to the queue, or writes the line directly while there is no queue.
 struct LogOutput;
 
 impl io::Write for LogOutput {
@@ -102,8 +102,8 @@ impl io::Write for LogOutput {
     }
 }
 
-/// Ignores errors, because the server must keep running if the log's reader exits or the log's disk
-/// is full.
+/// Writes lines to the log file, if any, and to stderr. Ignores errors, because the server must
+/// keep running if the log's reader exits or the log's disk is full.
 fn write_out(lines: &[u8]) {
     let _ = file::append(lines);
     let _ = io::stderr().write_all(lines);
@@ -154,6 +154,8 @@ impl RepeatFilter {
 /// truncated.
 const AUDIT_TARGET_PREFIX: &str = "org.apache.";
 
+/// Formats each event as one line. Rate-limits and truncates the lines from INFO up, except for
+/// audit records.
 struct Lines {
     format: LogFormat,
     limiter: parking_lot::Mutex<CallSiteLimiter<Identifier>>,

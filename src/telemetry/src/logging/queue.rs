@@ -40,6 +40,7 @@ struct Backlog {
 }
 
 impl LineQueue {
+    /// Queues a line without blocking. If the queue is full, drops the line and counts it.
     pub(super) fn push(&self, line: &[u8]) {
         let mut backlog = self.backlog.lock();
         if backlog.bytes >= QUEUED_BYTES_MAX {
@@ -63,7 +64,8 @@ impl LineQueue {
             .wait_while_for(&mut self.backlog.lock(), is_pending, WRITE_TIMEOUT);
     }
 
-    /// Applies backpressure unless the writer hangs, so that a slow reader loses no line.
+    /// Blocks while the queue is more than half full, so that a slow reader loses no line. Gives up
+    /// if the writer hangs.
     pub(super) fn wait_for_space(&self) {
         let mut backlog = self.backlog.lock();
         while backlog.bytes > BACKPRESSURE_BYTES && !backlog.is_hung {

@@ -136,7 +136,8 @@ pub(super) fn counts_since(before: &[u64], now: &[u64]) -> Vec<u64> {
     now.iter().zip(before).map(gain).collect()
 }
 
-/// `None` if there are no values.
+/// The value at this fraction of the bucket `counts`: the midpoint of its bucket, but at most
+/// `max`. `None` if there are no values.
 pub(super) fn percentile(counts: &[u64], max: i64, fraction: f64) -> Option<i64> {
     let all: u64 = counts.iter().sum();
     let wanted = (fraction * all as f64).ceil() as u64;
@@ -152,6 +153,7 @@ pub(super) fn percentile(counts: &[u64], max: i64, fraction: f64) -> Option<i64>
     None
 }
 
+/// The index of the bucket that counts `value`. A negative value counts as 0.
 fn bucket(value: i64) -> usize {
     let value = u64::try_from(value).unwrap_or(0);
     if value < EXACT as u64 {
@@ -166,6 +168,7 @@ fn bucket(value: i64) -> usize {
     EXACT + (power - EXACT_BITS) as usize * PER_POWER + within
 }
 
+/// The midpoint of the values in a bucket.
 fn middle(bucket: usize) -> i64 {
     if bucket < EXACT {
         return bucket as i64;

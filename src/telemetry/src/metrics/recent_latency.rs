@@ -7,7 +7,8 @@ use base::locks::Mutex;
 
 use super::DetailedSummary;
 
-/// One stall ends in one interval, or in two. This many slow intervals in a row are a condition.
+/// How many intervals are kept. One stall ends in one interval, or in two, so this many slow
+/// intervals in a row indicate a lasting condition.
 pub const INTERVALS: usize = 3;
 const AGE_MAX: Duration = Duration::from_secs(30);
 
@@ -24,7 +25,8 @@ struct Intervals {
 }
 
 impl RecentLatency {
-    /// Call about once a second.
+    /// Stores the stage's mean latency since the last call, if the stage had work, and drops means
+    /// that are too old. Call about once a second.
     pub fn end_interval(&self, stage: &DetailedSummary, now: Instant) {
         let totals = stage.totals();
         let mut intervals = self.0.lock();

@@ -92,8 +92,8 @@ impl SummarySet {
         }
     }
 
-    /// If the set is empty, writes zeros under the key `always`, because a missing series breaks
-    /// dashboards.
+    /// Writes each key's summary in Prometheus format. If the set is empty, writes zeros under the
+    /// key `always`, because a missing series breaks dashboards.
     pub(super) fn expose(&self, name: &str, always: Option<&str>, out: &mut Exposition) {
         out.family(name, Kind::Summary);
         let nothing = Arc::<Summary>::default();
@@ -121,7 +121,8 @@ impl DetailedSummarySet {
         }
     }
 
-    /// As in Java, a key appears only after its first recorded value.
+    /// Passes each key's summary to `sink`. As in Java, a key appears only after its first recorded
+    /// value.
     pub(super) fn dump(&self, name: &str, sink: &mut MetricSink<'_>) {
         let recorded = self.iter().filter(|(_, s)| s.totals().count > 0);
         for (key, summary) in recorded {

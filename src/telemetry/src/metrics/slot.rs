@@ -85,6 +85,8 @@ impl Slot {
     }
 }
 
+/// Takes a free cell for this thread until the thread ends. Returns the shared cell if none is
+/// free, or if the thread is exiting.
 #[cold]
 fn claim() -> Slot {
     // Use the shared cell until the destructor that releases the owned cell is registered.

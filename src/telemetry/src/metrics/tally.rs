@@ -16,7 +16,7 @@ impl<L: Copy + PartialEq + Display> LabeledCounters<L> {
         LabeledCounters(counters.collect())
     }
 
-    /// Ignores a value that has no counter.
+    /// Adds `amount` to the counter for `value`. Ignores a value that has no counter.
     pub fn add(&self, value: L, amount: u64) {
         if let Some((_, counter)) = self.0.iter().find(|(known, _)| *known == value) {
             counter.fetch_add(amount, Relaxed);

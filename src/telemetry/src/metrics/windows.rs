@@ -54,7 +54,9 @@ impl Windows {
         self.expose_one((name, None), summary, quantiles, out);
     }
 
-    /// Writes the summary of one key of a set.
+    /// Writes the samples of one summary, with a label if the summary belongs to a key of a set.
+    /// The quantiles cover the values since the older saved counts, while the count and the sum
+    /// cover all values.
     pub(super) fn expose_one(
         &mut self,
         (name, key): (&'static str, Option<&str>),
