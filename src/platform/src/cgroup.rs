@@ -54,6 +54,8 @@ pub(crate) fn lowest(measure: fn(&Cgroup) -> Option<u64>) -> Option<u64> {
     lowest_of(Path::new("/sys/fs/cgroup"), &groups, measure)
 }
 
+/// Like [`lowest`], for the cgroups below `mounted`. `groups` is the text of `/proc/self/cgroup`,
+/// with one line `ID:CONTROLLERS:PATH` for each hierarchy. Version 2 lists no controllers.
 fn lowest_of(mounted: &Path, groups: &str, measure: fn(&Cgroup) -> Option<u64>) -> Option<u64> {
     let values = groups.lines().filter_map(|line| {
         let mut parts = line.splitn(3, ':').skip(1);

@@ -18,6 +18,8 @@ pub struct TiedChild {
 }
 
 impl TiedCommand {
+    /// Makes the kernel kill the command's processes when their parent ends. A child whose parent
+    /// has ended before that request took effect does not start.
     #[cfg(linux)]
     pub fn new(mut command: Command) -> TiedCommand {
         let parent = std::process::id();
@@ -38,6 +40,7 @@ impl TiedCommand {
         TiedCommand(command)
     }
 
+    /// Starts a process. The portable implementation also starts a watchdog for the process.
     pub fn spawn(&mut self) -> io::Result<TiedChild> {
         let mut process = self.0.spawn()?;
         let watchdog = crate::IS_PORTABLE.then(|| Watchdog::start(process.id()));
@@ -81,7 +84,7 @@ impl Watchdog {
 }
 
 impl Drop for Watchdog {
-    /// Keeps the shell from killing another process that gets the same PID.
+    /// Kills the shell, so that the shell cannot kill another process that gets the same PID.
     fn drop(&mut self) {
         kill_and_reap(&mut self.0);
     }

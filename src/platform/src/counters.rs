@@ -14,6 +14,7 @@ pub struct Consumption {
     pub resident_bytes: u64,
 }
 
+/// Reads the CPU time and the resident memory of a process.
 pub fn consumption(pid: u32) -> io::Result<Consumption> {
     if crate::IS_PORTABLE && pid == std::process::id() {
         let own = Usage::read();

@@ -98,7 +98,8 @@ pub fn evict_all(file: &File) {
     drop_clean_pages(file, 0);
 }
 
-/// A `len` of 0 means the whole file.
+/// Advises the kernel to drop the clean pages in the first `len` bytes of a file. A `len` of 0
+/// means the whole file.
 #[cfg(linux)]
 fn drop_clean_pages(file: &File, len: u64) {
     use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
@@ -149,7 +150,8 @@ pub fn is_only_open_here(file: &File) -> bool {
 
     let fd = file.as_raw_fd();
     // An open through /proc would signal the holder of the lease. SIGURG is ignored, whereas the
-    // default ends the process. SAFETY: `fd` is open, and both commands take an integer.
+    // default ends the process.
+    // SAFETY: `fd` is open, and both commands take an integer.
     unsafe {
         libc::fcntl(fd, F_SETSIG, libc::SIGURG) == 0
             && libc::fcntl(fd, libc::F_SETLEASE, libc::F_WRLCK) == 0
@@ -188,7 +190,8 @@ pub fn alias_of(dir: File) -> Option<PathBuf> {
 pub struct MemoryFile(OwnedFd);
 
 impl MemoryFile {
-    /// `None` if the system has no such files. `name` only appears in diagnostics.
+    /// Creates an empty file in memory, or returns `None` if the system has no such files. `name`
+    /// only appears in diagnostics.
     #[cfg(linux)]
     pub fn create(name: &CStr) -> io::Result<Option<MemoryFile>> {
         use nix::sys::memfd::{MFdFlags, memfd_create};

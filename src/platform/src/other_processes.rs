@@ -97,7 +97,8 @@ pub fn writer_below(dir: &Path) -> Option<u32> {
     writer.map(|writer| writer.pid)
 }
 
-/// Asks `lsof`, which comes with macOS. Finds no writer without that program.
+/// The PID of a process that has a file below `dir` open for writing, unless that is a child of
+/// this process. Asks `lsof`, which comes with macOS. Finds no writer without that program.
 #[cfg(not(linux))]
 pub fn writer_below(dir: &Path) -> Option<u32> {
     let mut lsof = process::Command::new("lsof");
@@ -148,7 +149,7 @@ pub struct ExitWatch(std::os::fd::OwnedFd);
 
 #[cfg(linux)]
 impl ExitWatch {
-    /// `None` for an unknown process, and on Linux before 5.3.
+    /// Begins to watch a process. `None` for an unknown process, and on Linux before 5.3.
     pub fn open(pid: i32) -> Option<ExitWatch> {
         use std::os::fd::{FromRawFd, OwnedFd, RawFd};
 

@@ -107,7 +107,7 @@ pub struct PortReservation {
 }
 
 impl PortReservation {
-    /// Port 0 stands for any free port.
+    /// Reserves the port `wanted`. Port 0 stands for any free port.
     #[cfg(linux)]
     pub fn new(wanted: u16) -> io::Result<PortReservation> {
         // Keeps the kernel from assigning the port, but does not listen.
@@ -123,8 +123,9 @@ impl PortReservation {
         })
     }
 
-    /// Holds only the UDP port of that number, so the kernel may still assign the TCP port. On
-    /// macOS a bound TCP socket would keep others from binding the same address.
+    /// Reserves the port `wanted`, or any free port for 0. Holds only the UDP port of that number,
+    /// so the kernel may still assign the TCP port. On macOS a bound TCP socket would keep others
+    /// from binding the same address.
     #[cfg(not(linux))]
     pub fn new(wanted: u16) -> io::Result<PortReservation> {
         let attempt = || {

@@ -43,6 +43,8 @@ impl Timer {
 
 #[cfg(not(linux))]
 impl Timer {
+    /// Starts a thread that waits for the latest deadline, and then makes the descriptor readable.
+    /// The thread ends when the timer is dropped.
     pub fn new() -> io::Result<Timer> {
         use std::io::Write;
         use std::sync::mpsc::{self, RecvTimeoutError};

@@ -37,8 +37,8 @@ pub fn switch(uid: Uid, gid: Gid, groups: &[Gid]) -> io::Result<()> {
     set_groups(groups)?;
     unistd::setgid(gid)?;
 
-    // `setreuid` saves the effective user that it sets, and `seteuid` does not. SAFETY: a system
-    // call without pointers.
+    // `setreuid` saves the effective user that it sets, and `seteuid` does not.
+    // SAFETY: a system call without pointers.
     Errno::result(unsafe { libc::setreuid(uid.as_raw(), ROOT.as_raw()) })?;
     Ok(unistd::seteuid(uid)?)
 }
