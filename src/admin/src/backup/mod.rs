@@ -38,6 +38,15 @@ pub struct Backup {
     pub busy: Mutex<()>,
 }
 
+/// Where [`Backup::take`] writes a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Destination {
+    /// An unlinked file, which the caller sends to a client.
+    Download,
+    /// A regular snapshot file in `version-2`.
+    DataDir,
+}
+
 pub(crate) struct Taken {
     pub zxid: Zxid,
     pub nodes: u64,
@@ -55,13 +64,13 @@ impl Backup {
 
     /// Writes a snapshot: with `streaming` an exact one for a download, and otherwise one in
     /// `version-2`. Blocks.
-    pub(crate) fn take(&self, streaming: bool) -> io::Result<Taken> {
+    pub(crate) fn take(&self, destination: Destination) -> io::Result<Taken> {
         let _busy = self.begin()?;
         let wanted = self.pipeline.context().tree.read().applied_zxid();
         let writing_time =
             Duration::from_secs(self.state.files().tree_bytes() / BYTES_PER_SECOND_MIN);
 
-        if streaming {
+        if destination == Destination::Download {
             if !self.state.is_supported() {
                 let why = "RocksDB cannot run on the file system of dataDir: back up from the server's files";
                 return Err(io::Error::new(io::ErrorKind::Unsupported, why));
@@ -150,7 +159,7 @@ impl Backup {
     }
 
     /// The reason why this server cannot restore a snapshot, if any.
-    pub fn refuses(&self) -> Option<&'static str> {
+    pub fn restore_refusal(&self) -> Option<&'static str> {
         self.config.is_distributed().then_some(
             "a snapshot cannot be restored on a single member of an ensemble: stop all members, empty version-2 on each, \
              put the snapshot there, and start them. See `ferrokeeper help recovery routine-practice`. For a backup of \

@@ -31,7 +31,7 @@ impl RecentRequests {
 
     /// Records each client's request count, at most once a minute. Rates are averaged since the
     /// count before the last.
-    pub(crate) fn beat(&self, connections: &Connections) {
+    pub(crate) fn record_counts(&self, connections: &Connections) {
         let mut totals = self.0.lock();
         if totals[1].0.elapsed() < RECENT_WINDOW {
             return;

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use storage::view::data_identity;
 use storage::{LogHandle, group};
 
-use crate::backup::{Backup, Taken};
+use crate::backup::{Backup, Destination, Taken};
 use crate::common::access::who;
 use crate::status::Status;
 
@@ -241,7 +241,7 @@ fn snapshot_chunk(download: Option<Arc<Download>>, offset: i64) -> Result<Vec<u8
 impl Download {
     /// Writes the snapshot, and keeps the file for as long as the tool reads.
     async fn hold(self: Arc<Self>, data: Arc<Backup>) {
-        let taken = tokio::task::spawn_blocking(move || data.take(true)).await;
+        let taken = tokio::task::spawn_blocking(move || data.take(Destination::Download)).await;
         let taken = taken.map_err(io::Error::other).flatten();
         if let Err(e) = self.snapshot.get_or_init(|| taken) {
             tracing::error!("cannot take a snapshot for a backup: {e}");

@@ -141,7 +141,7 @@ fn page(rankings: Vec<Sourced<Ranking>>, order: &str, offset: usize) -> Page {
 }
 
 pub(crate) fn ranking(status: &Status, order: &str, offset: usize) -> Ranking {
-    status.recent_requests.beat(&status.connections);
+    status.recent_requests.record_counts(&status.connections);
 
     let row = |client: &Client| {
         Some(ClientRow {

@@ -155,12 +155,14 @@ impl Survey {
             && self.membership.as_ref().is_some_and(lacks_quorum)
     }
 
-    /// How many of the voters, or of the observers, serve, and how many there are.
-    pub fn count(&self, voters: bool) -> (usize, usize) {
-        let all = self
-            .members
-            .iter()
-            .filter(|member| member.is_voter == voters);
+    /// Returns how many voters serve, and how many voters there are.
+    pub fn count_voters(&self) -> (usize, usize) {
+        self.count(|member| member.is_voter)
+    }
+
+    /// Returns how many of the matching members serve, and how many members match.
+    fn count(&self, matches: fn(&Member) -> bool) -> (usize, usize) {
+        let all = self.members.iter().filter(|member| matches(member));
         (
             all.clone().filter(|member| member.is_in_quorum()).count(),
             all.count(),
@@ -173,8 +175,9 @@ impl Survey {
         let is_unreachable =
             |id: ServerId| self.member(id).is_some_and(|member| member.report.is_err());
 
-        let mut counts = format!("{} of {} voters", self.count(true).0, self.count(true).1);
-        if let (serving, all @ 1..) = self.count(false) {
+        let (serving_voters, all_voters) = self.count_voters();
+        let mut counts = format!("{serving_voters} of {all_voters} voters");
+        if let (serving, all @ 1..) = self.count(|member| !member.is_voter) {
             counts += &format!(" and {serving} of {all} observers");
         }
 

@@ -37,6 +37,7 @@ use serde_json::json;
 use telemetry::alarms::AlarmKind;
 
 use self::commands::{Action, Command, Reply};
+use crate::backup::Destination;
 use crate::common::pools::in_pool;
 use crate::ports::error::OpenError;
 use crate::ports::json;
@@ -297,7 +298,12 @@ impl AdminServer {
         let backup = self.status.backup.clone();
         let released = || self.status.context.tree.read().released_protected_acls();
         let released_before = released();
-        let taken = tokio::task::spawn_blocking(move || backup.take(streaming)).await;
+        let destination = if streaming {
+            Destination::Download
+        } else {
+            Destination::DataDir
+        };
+        let taken = tokio::task::spawn_blocking(move || backup.take(destination)).await;
 
         if streaming {
             // The file may have protected znodes that were created since the first check, and even
@@ -346,7 +352,7 @@ impl AdminServer {
             tracing::warn!("Restore command is disabled");
             return bare_response(StatusCode::SERVICE_UNAVAILABLE);
         }
-        if let Some(why) = self.status.backup.refuses() {
+        if let Some(why) = self.status.backup.restore_refusal() {
             return bare(StatusCode::SERVICE_UNAVAILABLE, command.name(), Some(why));
         }
         if !self.restores.allow() {

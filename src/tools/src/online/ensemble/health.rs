@@ -267,7 +267,7 @@ fn as_json(survey: &Survey, verdict: &Verdict) -> Value {
     });
 
     let membership = survey.membership.as_ref();
-    let (serving, voters) = membership.map(|_| survey.count(true)).unzip();
+    let (serving, voters) = membership.map(|_| survey.count_voters()).unzip();
     json!({
         "health": verdict.health,
         "summary": verdict.summary,

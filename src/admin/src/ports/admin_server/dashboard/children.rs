@@ -25,7 +25,7 @@ const CHILDREN_SHOWN: usize = 200;
 /// request.
 const NAMES_BYTES_MAX: usize = 128 << 10;
 /// Limit on attempts. The scan restarts if the last child of the previous chunk was deleted.
-const LOOKS_MAX: usize = 5;
+const ATTEMPTS_MAX: usize = 5;
 
 /// The state of a scan between chunks.
 struct Search {
@@ -54,14 +54,14 @@ pub(super) async fn children(asked: ViewRequest) -> io::Result<Value> {
     let remote = asked.viewer.remote;
     let limit = asked.argument("limit").parse().unwrap_or(CHILDREN_SHOWN);
 
-    for _ in 0..LOOKS_MAX {
+    for _ in 0..ATTEMPTS_MAX {
         let mut search = Search::new(limit);
         loop {
             let asked = asked.clone();
             let go_on = move || {
                 let arguments = ["path", "after", "find"].map(|name| asked.argument(name));
                 let may_read = |tree: &Tree, node: &Node| asked.may_read(tree, node);
-                look(
+                continue_scan(
                     &asked.status.context,
                     arguments,
                     may_read,
@@ -84,7 +84,7 @@ pub(super) async fn children(asked: ViewRequest) -> io::Result<Value> {
 
 /// Continues a scan for `time`, but for at least one chunk. Returns `None` if the scan must
 /// restart.
-fn look(
+fn continue_scan(
     context: &Context,
     [wanted, after, find]: [&str; 3],
     may_read: impl Fn(&Tree, &Node) -> bool,
@@ -214,7 +214,7 @@ mod tests {
     /// Scans one chunk of the root's children.
     fn one_piece(rig: &Rig, find: &str, search: Search) -> Option<ControlFlow<Value, Search>> {
         let arguments = ["/", "", find];
-        look(
+        continue_scan(
             rig.pipeline.context(),
             arguments,
             |_, _| true,

@@ -64,7 +64,7 @@ impl History {
             let per_s = |now: u64, before: u64| (now.saturating_sub(before) * 1000 / ms) as i64;
             let requests = per_s(now.1, before.1);
             let txns = per_s(now.2, before.2);
-            status.recent_requests.beat(&status.connections);
+            status.recent_requests.record_counts(&status.connections);
             before = now;
 
             let outstanding = status.connections.limits.admission.requests() as i64;

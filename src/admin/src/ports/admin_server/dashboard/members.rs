@@ -66,7 +66,7 @@ pub(super) struct Poll {
 pub(super) struct Poller(Mutex<Option<(Instant, Poll)>>);
 
 impl Poller {
-    pub(crate) async fn look(&self, status: &Arc<Status>, viewer: IpAddr) -> Poll {
+    pub(crate) async fn poll_members(&self, status: &Arc<Status>, viewer: IpAddr) -> Poll {
         let mut poll = Poll::default();
         let Some(own) = &status.member else {
             poll.survey

@@ -116,7 +116,9 @@ impl Dashboard {
             View::Transactions => (&pools.expensive, false),
         };
         let poll = if needs_poll {
-            self.members.look(&self.status, asked.viewer.remote).await
+            self.members
+                .poll_members(&self.status, asked.viewer.remote)
+                .await
         } else {
             members::Poll::default()
         };
