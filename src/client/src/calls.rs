@@ -42,6 +42,13 @@ impl CallError {
 
 pub(super) type Call<T> = Result<T, CallError>;
 
+/// Whether a read also sets a one-time watch on the znode.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Watch {
+    Set,
+    None,
+}
+
 /// The mode of a new znode, sent as the flag value of Java's `CreateMode`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CreateKind {
@@ -53,7 +60,7 @@ pub struct CreateKind {
 
 impl Client {
     /// Validates the path and prepends the chroot.
-    pub(super) fn inside(&self, given: &str) -> Call<Text<'static>> {
+    pub(super) fn server_path(&self, given: &str) -> Call<Text<'static>> {
         validate(given)?;
         Ok(self.prepend_chroot(given).into())
     }
@@ -79,10 +86,11 @@ impl Client {
         &self,
         op: OpCode,
         path: Text<'_>,
-        watch: bool,
+        watch: Watch,
         decode: Decode<T>,
     ) -> Response<T> {
         let watched = path.or_empty().to_owned();
+        let watch = watch == Watch::Set;
         let registration = watch.then_some(match op {
             OpCode::EXISTS => Registration::AddExists(watched),
             OpCode::GET_DATA => Registration::Add(WatchKind::Data, watched),
@@ -119,13 +127,18 @@ impl Client {
         self.write(write, nothing).wait_at(path)
     }
 
-    pub fn get_data(&self, given: &str, watch: bool) -> Call<(Option<Vec<u8>>, Stat)> {
-        let response = self.read(OpCode::GET_DATA, self.inside(given)?, watch, data_and_stat);
+    pub fn get_data(&self, given: &str, watch: Watch) -> Call<(Option<Vec<u8>>, Stat)> {
+        let response = self.read(
+            OpCode::GET_DATA,
+            self.server_path(given)?,
+            watch,
+            data_and_stat,
+        );
         response.wait_at(given)
     }
 
     /// The chroot does not apply to the config znode.
-    pub fn get_config(&self, watch: bool) -> Call<(Option<Vec<u8>>, Stat)> {
+    pub fn get_config(&self, watch: Watch) -> Call<(Option<Vec<u8>>, Stat)> {
         let response = self.read(OpCode::GET_DATA, CONFIG.into(), watch, data_and_stat);
         response.wait_at(CONFIG)
     }
@@ -136,19 +149,24 @@ impl Client {
         self.write(write, record).wait_at(path)
     }
 
-    pub fn exists(&self, given: &str, watch: bool) -> Call<Option<Stat>> {
-        let response = self.read(OpCode::EXISTS, self.inside(given)?, watch, record);
+    pub fn exists(&self, given: &str, watch: Watch) -> Call<Option<Stat>> {
+        let response = self.read(OpCode::EXISTS, self.server_path(given)?, watch, record);
         match response.wait_at(given) {
             Err(CallError::Server(ErrorCode::NO_NODE, _)) => Ok(None),
             found => found.map(Some),
         }
     }
 
-    pub fn get_children(&self, given: &str, watch: bool) -> Call<(Vec<String>, Stat)> {
-        let response = self.read(OpCode::GET_CHILDREN2, self.inside(given)?, watch, |body| {
-            let response: GetChildren2Response<'_> = jute::from_slice(body)?;
-            Ok((texts(response.children), response.stat))
-        });
+    pub fn get_children(&self, given: &str, watch: Watch) -> Call<(Vec<String>, Stat)> {
+        let response = self.read(
+            OpCode::GET_CHILDREN2,
+            self.server_path(given)?,
+            watch,
+            |body| {
+                let response: GetChildren2Response<'_> = jute::from_slice(body)?;
+                Ok((texts(response.children), response.stat))
+            },
+        );
         response.wait_at(given)
     }
 
@@ -161,7 +179,7 @@ impl Client {
         limit: usize,
     ) -> Call<(Vec<String>, bool, Stat)> {
         let request = GetChildrenPageRequest {
-            path: self.inside(path)?,
+            path: self.server_path(path)?,
             after: after.into(),
             limit: i32::try_from(limit).unwrap_or(i32::MAX),
         };
@@ -174,10 +192,10 @@ impl Client {
             return page;
         }
 
-        let mut whole = self.get_children(path, false);
+        let mut whole = self.get_children(path, Watch::None);
         // A Java server closes the connection after an unknown opcode.
         if has_failed(&whole, ErrorCode::CONNECTION_LOSS) {
-            whole = self.get_children(path, false);
+            whole = self.get_children(path, Watch::None);
         }
 
         let (mut names, stat) = whole?;
@@ -189,7 +207,7 @@ impl Client {
     }
 
     pub fn get_acl(&self, given: &str) -> Call<(Vec<Acl<'static>>, Stat)> {
-        let path = self.inside(given)?;
+        let path = self.server_path(given)?;
         let response = self.call(OpCode::GET_ACL, GetAclRequest { path }, acl_and_stat);
         response.wait_at(given)
     }
@@ -201,20 +219,20 @@ impl Client {
     }
 
     pub fn sync(&self, given: &str) -> Call<()> {
-        let path = self.inside(given)?;
+        let path = self.server_path(given)?;
         let response = self.call(OpCode::SYNC, SyncRequest { path }, nothing);
         response.wait_at(given)
     }
 
     pub(crate) fn get_ephemerals(&self, prefix: &str) -> Call<Vec<String>> {
-        let prefix_path = self.inside(prefix)?;
+        let prefix_path = self.server_path(prefix)?;
         let request = GetEphemeralsRequest { prefix_path };
         let response = self.call(OpCode::GET_EPHEMERALS, request, names);
         response.wait_at(prefix)
     }
 
     pub(crate) fn get_all_children_number(&self, given: &str) -> Call<i32> {
-        let path = self.inside(given)?;
+        let path = self.server_path(given)?;
         let request = GetAllChildrenNumberRequest { path };
         let response = self.call(OpCode::GET_ALL_CHILDREN_NUMBER, request, record);
         response.wait_at(given)
@@ -231,7 +249,7 @@ impl Client {
     }
 
     pub fn add_watch(&self, given: &str, kind: WatchKind) -> Call<()> {
-        let path = self.inside(given)?;
+        let path = self.server_path(given)?;
         let registration = Registration::Add(kind, self.prepend_chroot(given));
         let mode = i32::from(kind == WatchKind::Recursive);
         let body = jute::to_vec(&AddWatchRequest { path, mode });
@@ -256,7 +274,7 @@ impl Client {
             Some(Recursive) => (5, &[Recursive]),
         };
 
-        let path = self.inside(given)?;
+        let path = self.server_path(given)?;
         let body = jute::to_vec(&RemoveWatchesRequest { path, kind });
         let path = self.prepend_chroot(given);
         let registration = Registration::Remove { kinds, path, local };

@@ -33,7 +33,7 @@ use std::time::Duration;
 
 use base::ids::{SessionId, Zxid};
 use base::locks::Mutex;
-pub use calls::{CallError, CreateKind};
+pub use calls::{CallError, CreateKind, Watch};
 use connect_string::ConnectString;
 pub use proto::additions::admin::AdminError;
 use proto::{ErrorCode, EventType, KeeperState, OpCode};

@@ -9,7 +9,7 @@ use proto::{Acl, ErrorCode, OpCode, Stat};
 use serde::Serialize;
 
 use crate::calls::{acl_and_stat, data_and_stat, names, record};
-use crate::{Client, CreateKind, Decode, Encoded, Response};
+use crate::{Client, CreateKind, Decode, Encoded, Response, Watch};
 
 pub const ANY_VERSION: i32 = -1;
 
@@ -113,12 +113,12 @@ impl Client {
 
     pub fn begin_get_data(&self, path: &str) -> Response<(Option<Vec<u8>>, Stat)> {
         let path = self.prepend_chroot(path).into();
-        self.read(OpCode::GET_DATA, path, false, data_and_stat)
+        self.read(OpCode::GET_DATA, path, Watch::None, data_and_stat)
     }
 
     pub fn begin_get_children(&self, path: &str) -> Response<Vec<String>> {
         let path = self.prepend_chroot(path).into();
-        self.read(OpCode::GET_CHILDREN, path, false, names)
+        self.read(OpCode::GET_CHILDREN, path, Watch::None, names)
     }
 
     pub fn begin_set_acl(&self, path: &str, acl: &[Acl<'_>], version: i32) -> Response<Stat> {

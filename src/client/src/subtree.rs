@@ -10,7 +10,7 @@ use proto::{ErrorCode, OpCode};
 
 use crate::calls::{Call, CallError, data_and_stat, has_failed, names, nothing};
 use crate::pipelined::{ANY_VERSION, Write};
-use crate::{Client, CreateKind, Response, acl, path};
+use crate::{Client, CreateKind, Response, Watch, acl, path};
 
 /// The default number of deletes per multi, and the maximum number of multis in flight.
 const BATCH: i32 = 1000;
@@ -57,7 +57,7 @@ impl Client {
             return Ok(Some(count));
         }
 
-        let mut tree = self.below(root)?;
+        let mut tree = self.subtree_paths(root)?;
         tree.reverse();
         let batch = batch.unwrap_or(BATCH);
         if batch <= 0 {
@@ -94,7 +94,7 @@ impl Client {
     }
 
     /// The znode and all its descendants, parents first.
-    fn below(&self, root: &str) -> Call<Vec<String>> {
+    fn subtree_paths(&self, root: &str) -> Call<Vec<String>> {
         let mut tree = vec![root.to_owned()];
         if let Some(mut listed) = self.list_tree(root)? {
             listed.sort_unstable();
@@ -104,7 +104,7 @@ impl Client {
 
         let mut at = 0;
         while let Some(path) = tree.get(at).cloned() {
-            let (children, _) = self.get_children(&path, false)?;
+            let (children, _) = self.get_children(&path, Watch::None)?;
             tree.extend(children.iter().map(|name| path::child(&path, name)));
             at += 1;
         }
@@ -116,13 +116,13 @@ impl Client {
     pub fn visit<E: From<CallError>>(
         &self,
         root: &str,
-        watch: bool,
+        watch: Watch,
         mut visit: impl FnMut(&str) -> Result<(), E>,
     ) -> Result<(), E> {
         self.get_data(root, watch)?;
         visit(root)?;
 
-        let mut listed = if watch {
+        let mut listed = if watch == Watch::Set {
             None
         } else {
             self.list_tree(root)?.map(by_parent)
@@ -165,7 +165,7 @@ impl Client {
         };
 
         let request = RemoveRecursiveRequest {
-            path: self.inside(path)?,
+            path: self.server_path(path)?,
             limit: NO_LIMIT,
         };
         let removed = self.call(OpCode::REMOVE_RECURSIVE, request, nothing);
@@ -182,7 +182,7 @@ impl Client {
         };
 
         let request = ListRecursiveRequest {
-            path: self.inside(path)?,
+            path: self.server_path(path)?,
             limit: NO_LIMIT,
         };
         let listed = self.call(OpCode::LIST_RECURSIVE, request, names);
@@ -192,7 +192,12 @@ impl Client {
     }
 
     fn has(&self, flag: Flag) -> bool {
-        let flags = self.read(OpCode::GET_DATA, Flag::PATH.into(), false, data_and_stat);
+        let flags = self.read(
+            OpCode::GET_DATA,
+            Flag::PATH.into(),
+            Watch::None,
+            data_and_stat,
+        );
         matches!(flags.wait(), Ok((Some(flags), _)) if flag.is_in(&flags))
     }
 }

@@ -16,7 +16,7 @@ use rustyline::{ColorMode, CompletionType, Config, Context, Editor, Helper, Hint
 use super::commands::Command;
 use super::printer::painted;
 use super::{Shell, all_commands, pager};
-use crate::{Client, ClientState, path};
+use crate::{Client, ClientState, Watch, path};
 
 const HISTORY_LINES: usize = 1000;
 /// Maximum number of path completions offered.
@@ -62,7 +62,7 @@ pub(super) fn run(shell: &mut Shell) -> rustyline::Result<()> {
     let behind = edited.clone();
     shell.printer.print_events_above(Box::new(move |text| {
         let text = match &*behind.lock() {
-            Some(edited) => edited.below(&text, pager::size().columns),
+            Some(edited) => edited.render_above(&text, pager::size().columns),
             None => format!("{text}\n"),
         };
         let mut out = std::io::stdout().lock();
@@ -117,7 +117,7 @@ struct EditLine {
 impl EditLine {
     /// Returns the output that prints `text` above the line and then redraws the line. `rustyline`
     /// can do this itself, but then loses keys that arrive together.
-    fn below(&self, text: &str, columns: usize) -> String {
+    fn render_above(&self, text: &str, columns: usize) -> String {
         let cells = |text: &str| text.chars().count();
         let EditLine { prompt, line, .. } = self;
         let cursor = cells(prompt) + cells(&line[..self.position]);
@@ -137,13 +137,13 @@ impl EditLine {
         let to_cursor = moved(UP, end / columns - cursor / columns);
         let right = moved(RIGHT, cursor % columns);
 
-        let prompt = in_colour(prompt);
+        let prompt = coloured_prompt(prompt);
         format!("{to_begin}\r\x1b[J{text}\n{prompt}{line}{wrap}{to_cursor}\r{right}")
     }
 }
 
 /// Green if there is a session, otherwise yellow.
-fn in_colour(prompt: &str) -> String {
+fn coloured_prompt(prompt: &str) -> String {
     let colour = if prompt.contains("(CONNECTED") {
         GREEN
     } else {
@@ -165,7 +165,7 @@ struct Completions {
 
 impl Highlighter for Completions {
     fn highlight_prompt<'b, 's: 'b, 'p: 'b>(&'s self, prompt: &'p str, _: bool) -> Cow<'b, str> {
-        Cow::Owned(in_colour(prompt))
+        Cow::Owned(coloured_prompt(prompt))
     }
 
     /// Called whenever the line changes or the cursor moves.
@@ -239,7 +239,7 @@ impl Completions {
         let client = client.filter(|client| is_connected(client.state()))?;
 
         let (parent, begun) = path::split(word);
-        let (mut children, _) = client.get_children(parent, false).ok()?;
+        let (mut children, _) = client.get_children(parent, Watch::None).ok()?;
         // Names with control characters could change the terminal's state.
         let is_text = |name: &String| !name.contains(char::is_control);
         children.retain(|name| name.starts_with(begun) && is_text(name));
@@ -277,14 +277,14 @@ mod tests {
             line: line.to_owned(),
             position,
         };
-        let short = edited("ls /", 2).below("event", 10);
+        let short = edited("ls /", 2).render_above("event", 10);
         assert!(short.starts_with("\r\x1b[Jevent\n"), "{short:?}");
         assert!(short.ends_with("ls /\r\x1b[4C"), "{short:?}");
         // Two rows of ten characters and one of two. The cursor is at the end of the second row.
-        let long = edited("0123456789abcdefghij", 17).below("event", 10);
+        let long = edited("0123456789abcdefghij", 17).render_above("event", 10);
         assert!(long.starts_with("\x1b[1A\r\x1b[Jevent\n"), "{long:?}");
         assert!(long.ends_with("hij\x1b[1A\r\x1b[9C"), "{long:?}");
-        let full = edited("01234567", 8).below("event", 10);
+        let full = edited("01234567", 8).render_above("event", 10);
         assert!(full.ends_with("67\n\r"), "{full:?}");
     }
 

@@ -146,7 +146,7 @@ impl Printer {
         let events = std::mem::take(&mut *self.events.lock());
         for text in events {
             match &mut *above {
-                Some(above) => above(painted(CYAN, &for_terminal(&text, true))),
+                Some(above) => above(painted(CYAN, &escape_controls(&text))),
                 None => out(&text),
             }
         }
@@ -167,7 +167,7 @@ impl Printer {
 pub(crate) fn complain(text: &str) {
     let mut stderr = io::stderr();
     let _ = if stderr.is_terminal() {
-        writeln!(stderr, "{}", painted(RED, &for_terminal(text, true)))
+        writeln!(stderr, "{}", painted(RED, &escape_controls(text)))
     } else {
         writeln!(stderr, "{text}")
     };
@@ -200,8 +200,17 @@ fn out(text: &str) {
 /// Escapes control characters in output to a terminal, because other clients may have written them.
 /// Output to a pipe is left unchanged.
 fn for_terminal(text: &str, is_terminal: bool) -> Cow<'_, str> {
-    let tells = |c: char| c.is_control() && !matches!(c, '\n' | '\t');
-    if !is_terminal || !text.contains(tells) {
+    if is_terminal {
+        escape_controls(text)
+    } else {
+        Cow::Borrowed(text)
+    }
+}
+
+/// Escapes control characters line by line. Text with only line breaks and tabs stays unchanged.
+fn escape_controls(text: &str) -> Cow<'_, str> {
+    let needs_escape = |c: char| c.is_control() && !matches!(c, '\n' | '\t');
+    if !text.contains(needs_escape) {
         return Cow::Borrowed(text);
     }
     let shown = |line: &str| escaped(line.trim_suffix('\r'));

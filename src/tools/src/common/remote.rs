@@ -17,7 +17,7 @@ use clap::{Args, ValueHint};
 use client::connect_string::ConnectString;
 use client::sasl::Mechanism;
 use client::tls::{ClientTls, Properties};
-use client::{Client, ClientState, Listener, Options, four_letter};
+use client::{Client, ClientState, Listener, Options, Watch, four_letter};
 use config::Config;
 use proto::ErrorCode;
 use proto::additions::admin::AdminCommand;
@@ -366,7 +366,7 @@ impl Remote {
         // connection.
         let began = Instant::now();
         let why = loop {
-            let code = match client.exists("/", false) {
+            let code = match client.exists("/", Watch::None) {
                 Err(error) => error.code(),
                 Ok(_) => return Ok(client),
             };

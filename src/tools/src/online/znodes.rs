@@ -11,7 +11,7 @@ use std::sync::{Arc, mpsc};
 use clap::{Args, Subcommand};
 use client::pipelined::ANY_VERSION;
 use client::shell::{self, print};
-use client::{CallError, Client, CreateKind, WatchKind, WatchedEvent, acl};
+use client::{CallError, Client, CreateKind, Watch, WatchKind, WatchedEvent, acl};
 use proto::{Acl, ErrorCode, EventType, KeeperState};
 use serde_json::json;
 
@@ -192,7 +192,7 @@ impl Session {
     }
 
     fn list(&self, path: &str) -> Result<()> {
-        let (mut children, _) = self.client.get_children(path, false)?;
+        let (mut children, _) = self.client.get_children(path, Watch::None)?;
         children.sort_unstable();
         let json = json!({ "path": path, "children": children });
         self.output.print(children.join("\n"), json)
@@ -200,7 +200,7 @@ impl Session {
 
     fn list_tree(&self, path: &str) -> Result<()> {
         let mut paths = Vec::new();
-        self.client.visit(path, false, |path| -> Result<()> {
+        self.client.visit(path, Watch::None, |path| -> Result<()> {
             paths.push(path.to_owned());
             Ok(())
         })?;
@@ -209,7 +209,7 @@ impl Session {
     }
 
     fn get(&self, path: &str) -> Result<()> {
-        let (value, stat) = self.client.get_data(path, false)?;
+        let (value, stat) = self.client.get_data(path, Watch::None)?;
         let bytes = value.as_deref().unwrap_or_default();
         if !self.output.is_json() && !io::stdout().is_terminal() {
             stdout().write_all(bytes)?;
@@ -282,7 +282,7 @@ impl Session {
     }
 
     fn stat(&self, path: &str) -> Result<()> {
-        let stat = self.client.exists(path, false)?;
+        let stat = self.client.exists(path, Watch::None)?;
         let stat = stat.ok_or_else(|| CallError::at(path, ErrorCode::NO_NODE))?;
         let json = json!({ "path": path, "stat": print::stat_json(&stat) });
         self.output.print(print::stat_lines(&stat), json)
@@ -290,7 +290,7 @@ impl Session {
 
     fn watch(&self, path: &str, kind: WatchKind, is_once: bool) -> Result<()> {
         // A server accepts a watch on an unreadable znode, and then withholds the events.
-        match self.client.get_data(path, false) {
+        match self.client.get_data(path, Watch::None) {
             Err(error) if error.code() != ErrorCode::NO_NODE => return Err(error.into()),
             _ => self.client.add_watch(path, kind)?,
         }
@@ -314,7 +314,7 @@ impl Session {
             event.kind,
             EventType::NODE_CREATED | EventType::NODE_DATA_CHANGED
         );
-        if has_new_value && let Ok((value, _)) = self.client.get_data(path, false) {
+        if has_new_value && let Ok((value, _)) = self.client.get_data(path, Watch::None) {
             print::add_data(&mut json, value.as_deref());
             if let Some(value) = value.filter(|value| !value.is_empty()) {
                 text += &format!(" {}", escaped(&String::from_utf8_lossy(&value)));

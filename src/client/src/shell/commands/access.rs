@@ -4,6 +4,7 @@ use datatree::auth::perm;
 use serde_json::{Value, json};
 
 use super::Call;
+use crate::Watch;
 use crate::shell::Failed;
 use crate::subtree::SESSION_ERRORS;
 
@@ -30,7 +31,7 @@ pub(super) fn set(call: &Call<'_>) -> Result<Value, Failed> {
     if call.given.has("R") {
         let mut failed = Vec::new();
         call.client
-            .visit(call.path(), false, |path| -> Result<(), Failed> {
+            .visit(call.path(), Watch::None, |path| -> Result<(), Failed> {
                 if let Err(error) = call.client.set_acl(path, &acl, version) {
                     if SESSION_ERRORS.contains(&error.code()) {
                         return Err(error.into());

@@ -6,6 +6,7 @@ use proto::ErrorCode;
 use serde_json::{Value, json};
 
 use super::Call;
+use crate::Watch;
 use crate::reconfig::{Change, unreachable_voters};
 use crate::shell::Failed;
 
@@ -23,7 +24,7 @@ pub(super) fn version(call: &Call<'_>) -> Result<Value, Failed> {
 }
 
 pub(super) fn config(call: &Call<'_>) -> Result<Value, Failed> {
-    let (data, stat) = call.client.get_config(call.given.has("w"))?;
+    let (data, stat) = call.client.get_config(call.watch())?;
     let data = data.as_deref().unwrap_or(b"null");
     let text = jute::decode_utf8(data).into_owned();
     let shown = if call.given.has("c") {
@@ -129,7 +130,7 @@ fn explained(call: &Call<'_>, change: Change<'_>, code: ErrorCode) -> Failed {
             return None;
         }
 
-        let (config, _) = call.client.get_config(false).ok()?;
+        let (config, _) = call.client.get_config(Watch::None).ok()?;
         change.explain(code, &jute::decode_utf8(&config?).parse().ok()?)
     };
 

@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::Failed;
 use super::options::{self, Parsed, Specs};
 use super::printer::Printer;
-use crate::Client;
+use crate::{Client, Watch};
 
 type Run = fn(&Call<'_>) -> Result<Value, Failed>;
 
@@ -64,6 +64,15 @@ impl Call<'_> {
 
     fn acl(&self, text: &str) -> Vec<proto::Acl<'static>> {
         crate::acl::parse_list(text, |complaint| self.out.stderr_line(complaint))
+    }
+
+    /// Whether `-w` asks for a watch.
+    fn watch(&self) -> Watch {
+        if self.given.has("w") {
+            Watch::Set
+        } else {
+            Watch::None
+        }
     }
 
     fn wrong(&self) -> Failed {
@@ -119,12 +128,17 @@ impl Command {
             return Err(call.wrong());
         }
 
-        call.given = self.old_form(out, call.given, words)?;
+        call.given = self.accept_deprecated_form(out, call.given, words)?;
         (self.run)(&call)
     }
 
     /// Accepts the deprecated positional forms, such as `get path true`.
-    fn old_form(&self, out: &Printer, given: Parsed, words: &[String]) -> Result<Parsed, Failed> {
+    fn accept_deprecated_form(
+        &self,
+        out: &Printer,
+        given: Parsed,
+        words: &[String],
+    ) -> Result<Parsed, Failed> {
         let now = match self.name {
             _ if given.arguments.len() < 2 => return Ok(given),
             "get" => "get [-s] [-w] path",

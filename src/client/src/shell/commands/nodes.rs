@@ -129,7 +129,7 @@ pub(super) fn delete_all(call: &Call<'_>) -> Result<Value, Failed> {
 
 pub(super) fn get(call: &Call<'_>) -> Result<Value, Failed> {
     let given = &call.given;
-    let (data, stat) = call.client.get_data(call.path(), given.has("w"))?;
+    let (data, stat) = call.client.get_data(call.path(), call.watch())?;
 
     let shown = data.as_deref().unwrap_or(b"null");
     let shown = if given.has("x") {
@@ -175,7 +175,7 @@ pub(super) fn list(call: &Call<'_>) -> Result<Value, Failed> {
     }
 
     let path = call.path();
-    let watch = given.has("w");
+    let watch = call.watch();
     if given.has("R") {
         let mut paths = Vec::new();
         call.client
@@ -229,7 +229,7 @@ fn page(call: &Call<'_>) -> Result<(Value, Stat), Failed> {
 
 pub(super) fn stat(call: &Call<'_>) -> Result<Value, Failed> {
     let path = call.path();
-    let found = call.client.exists(path, call.given.has("w"))?;
+    let found = call.client.exists(path, call.watch())?;
     let stat = found.ok_or_else(|| CallError::at(path, ErrorCode::NO_NODE))?;
     call.out.line(print::stat_lines(&stat));
     Ok(json!({ "path": path, "stat": print::stat_json(&stat) }))

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::Call;
 use crate::shell::Failed;
-use crate::{CallError, Client, CreateKind, acl, path};
+use crate::{CallError, Client, CreateKind, Watch, acl, path};
 
 const COUNT: &str = "count";
 const BYTES: &str = "bytes";
@@ -117,7 +117,7 @@ pub(super) fn set(call: &Call<'_>) -> Result<Value, Failed> {
 
 fn create(call: &Call<'_>, path: &str, name: &str, number: i64) -> Result<(), Failed> {
     let client = call.client;
-    if client.exists(path, false)?.is_none() {
+    if client.exists(path, Watch::None)?.is_none() {
         return Err(Failed::new(format!("{path} does not exist.")));
     }
     check_no_quota_below(client, path)?;
@@ -128,7 +128,7 @@ fn create(call: &Call<'_>, path: &str, name: &str, number: i64) -> Result<(), Fa
     let limits = limits_path(path);
     for (end, _) in limits.match_indices('/').skip(1) {
         let parent = &limits[..end];
-        if client.exists(parent, false)?.is_none()
+        if client.exists(parent, Watch::None)?.is_none()
             && let Err(error) = client.create(parent, None, &open, persistent)
             && error.code() != ErrorCode::NODE_EXISTS
         {
@@ -137,7 +137,7 @@ fn create(call: &Call<'_>, path: &str, name: &str, number: i64) -> Result<(), Fa
     }
 
     let stats = stats_path(path);
-    if client.exists(&limits, false)?.is_none() {
+    if client.exists(&limits, Watch::None)?.is_none() {
         let mut track = StatsTrack::default();
         for (_, name, _) in OPTIONS {
             track.set(name, -1);
@@ -157,7 +157,7 @@ fn create(call: &Call<'_>, path: &str, name: &str, number: i64) -> Result<(), Fa
 }
 
 fn read(client: &Client, path: &str) -> Result<StatsTrack, CallError> {
-    let (data, _) = client.get_data(path, false)?;
+    let (data, _) = client.get_data(path, Watch::None)?;
     Ok(StatsTrack::parse(data.as_deref().unwrap_or_default()))
 }
 
@@ -175,10 +175,10 @@ fn warn_if_exceeded(call: &Call<'_>, limits: &StatsTrack, used: &StatsTrack) {
 
 fn check_no_quota_below(client: &Client, path: &str) -> Result<(), Failed> {
     let own = format!("{QUOTA_ROOT}{path}");
-    if client.exists(&own, false)?.is_none() {
+    if client.exists(&own, Watch::None)?.is_none() {
         return Ok(());
     }
-    client.visit(&own, false, |quota| match limited_path(quota) {
+    client.visit(&own, Watch::None, |quota| match limited_path(quota) {
         Some(child) if child != path => Err(Failed::new(format!(
             "{path} has a child {child} which has a quota"
         ))),
@@ -189,7 +189,7 @@ fn check_no_quota_below(client: &Client, path: &str) -> Result<(), Failed> {
 fn check_no_quota_above(client: &Client, path: &str) -> Result<(), Failed> {
     for (end, _) in path.match_indices('/').skip(1) {
         let above = &path[..end];
-        if client.exists(&limits_path(above), false)?.is_some() {
+        if client.exists(&limits_path(above), Watch::None)?.is_some() {
             return Err(Failed::new(format!(
                 "{path} has a parent {above} which has a quota"
             )));
@@ -225,7 +225,7 @@ pub(super) fn delete(call: &Call<'_>) -> Result<Value, Failed> {
     let path = call.path();
     let client = call.client;
     let limits = limits_path(path);
-    if client.exists(&limits, false)?.is_none() {
+    if client.exists(&limits, Watch::None)?.is_none() {
         call.out.line(format!("Quota does not exist for {path}"));
         return Ok(Value::Null);
     }
@@ -242,12 +242,12 @@ pub(super) fn delete(call: &Call<'_>) -> Result<Value, Failed> {
     }
 
     let mut quota = format!("{QUOTA_ROOT}{path}");
-    for child in client.get_children(&quota, false)?.0 {
+    for child in client.get_children(&quota, Watch::None)?.0 {
         client.delete(&path::child(&quota, &child), -1)?;
     }
 
     // Also deletes ancestors that have become empty.
-    while quota != QUOTA_ROOT && client.get_children(&quota, false)?.0.is_empty() {
+    while quota != QUOTA_ROOT && client.get_children(&quota, Watch::None)?.0.is_empty() {
         client.delete(&quota, -1)?;
         quota = path::split(&quota).0.to_owned();
     }

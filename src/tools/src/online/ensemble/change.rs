@@ -5,8 +5,8 @@
 use std::time::{Duration, Instant};
 
 use base::ids::ServerId;
-use client::Client;
 use client::reconfig::{Change, NO_RIGHT};
+use client::{Client, Watch};
 use proto::ErrorCode;
 use proto::additions::hand_over::{ANY_SERVER, HandOverRequest};
 use proto::membership::{Membership, ServerLine};
@@ -146,7 +146,7 @@ impl<'a> Ensemble<'a> {
         let unread = |_| Failure::transient("cannot read /zookeeper/config");
         client.sync("/").map_err(unread)?;
 
-        match client.get_config(false) {
+        match client.get_config(Watch::None) {
             Ok((text, _)) => Ok((client, parse(&text.unwrap_or_default())?)),
             Err(error) if error.code() == ErrorCode::NO_AUTH => Err(Failure::refused(
                 "these credentials may not read /zookeeper/config: add --auth",

@@ -7,6 +7,7 @@ use admin::diagnoses::ensemble::survey::{Given, NoReport, Probe};
 use admin::report::RelayedReport;
 pub(crate) use admin::report::{Report, ReportedRole, ServerState};
 use base::ids::ServerId;
+use client::Watch;
 use proto::four_letter::Command;
 use proto::membership::Membership;
 
@@ -61,7 +62,7 @@ impl Probe for Remote {
         let conf = self.ask_within(address, Command::Conf, TIMEOUT).ok()?;
         of_conf(&conf).or_else(|| {
             let client = self.session_at(std::slice::from_ref(address)).ok()?;
-            let text = String::from_utf8(client.get_config(false).ok()?.0?).ok()?;
+            let text = String::from_utf8(client.get_config(Watch::None).ok()?.0?).ok()?;
             let membership: Membership = text.parse().ok()?;
 
             // The top byte of a session id is the low byte of the id of the server that created the
