@@ -146,7 +146,7 @@ fn print_changes(files: Files, wanted: &Filter, json: bool) -> Result<u64> {
 
     // Read before the log, which may be growing.
     let reached = reached_zxid(&dir, config.as_ref());
-    let (after, warning) = match (of_files(&dir, wanted, &mut print), &config) {
+    let (after, warning) = match (visit_changes(&dir, wanted, &mut print), &config) {
         // Nothing may have been logged since a restore or a leader's snapshot.
         (Err(Error::Java(JavaError::Nothing { .. })), Some(config)) => {
             (data::open(config)?.log.last_zxid(), None)
@@ -329,9 +329,9 @@ impl Filter {
     }
 }
 
-fn of_files(dir: &Path, wanted: &Filter, tell: OnChange<'_>) -> Result<LogSpan> {
+fn visit_changes(dir: &Path, wanted: &Filter, tell: OnChange<'_>) -> Result<LogSpan> {
     read_logs(dir, |entry| match entry {
-        Logged::Txn(txn) => tell_of(txn, wanted, tell),
+        Logged::Txn(txn) => visit_changes_of_txn(txn, wanted, tell),
         Logged::Start { .. } | Logged::Gap => Ok(()),
     })
 }
@@ -356,7 +356,7 @@ pub(crate) fn sequence_numbers(
         Ok(())
     };
 
-    match of_files(dir, &wanted, &mut tell) {
+    match visit_changes(dir, &wanted, &mut tell) {
         Ok(_) | Err(Error::Java(JavaError::Nothing { .. })) => Ok(()),
         Err(error) => Err(error),
     }
@@ -463,7 +463,7 @@ fn next_log(dir: &Path, path: &Path) -> Option<Zxid> {
         .min()
 }
 
-fn tell_of(txn: &[u8], wanted: &Filter, tell: OnChange<'_>) -> Result<()> {
+fn visit_changes_of_txn(txn: &[u8], wanted: &Filter, tell: OnChange<'_>) -> Result<()> {
     let mut body = txn;
     let header: TxnHeader = jute::read(&mut body)?;
     if !wanted.has(&header) {
@@ -596,7 +596,7 @@ mod tests {
             told.push(header.zxid);
             Ok(())
         };
-        of_files(dir.path(), &Filter::default(), &mut tell).unwrap();
+        visit_changes(dir.path(), &Filter::default(), &mut tell).unwrap();
         told.dedup();
         let kept: Vec<Zxid> = parts.concat().iter().map(|(zxid, _)| *zxid).collect();
         assert_eq!(told, kept);

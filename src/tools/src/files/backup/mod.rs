@@ -60,7 +60,7 @@ pub(super) const FILES: &str = "version-2";
 /// The identity of the ensemble at the last run.
 const IDENTITY: &str = "ENSEMBLE";
 /// Log bytes copied between two checks of free disk space.
-const LOOK_BYTES: u64 = 1 << 20;
+const SPACE_CHECK_BYTES: u64 = 1 << 20;
 
 /// Whether a directory has a backup, which may be damaged.
 pub(crate) fn is_in(dir: &Path) -> bool {
@@ -356,7 +356,7 @@ impl Run<'_> {
 
             let bytes = txn.len() as u64;
             if bytes > allowed {
-                allowed = bytes.max(LOOK_BYTES);
+                allowed = bytes.max(SPACE_CHECK_BYTES);
                 source.check_space(self.dir, allowed, "a copy of the log")?;
             }
             allowed -= bytes;

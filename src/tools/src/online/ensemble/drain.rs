@@ -67,7 +67,7 @@ pub(super) fn run(arguments: &DrainArgs, environment: &Environment) -> Result<()
     }
 
     if arguments.undo {
-        ensemble.retry(|ensemble| ask(&session(ensemble, id)?, false, 0))?;
+        ensemble.retry(|ensemble| ask(&session(ensemble, id)?, DrainState::Undrained, 0))?;
         drop(progress);
         let json = json!({ "id": id, "drained": false });
         return remote
@@ -96,7 +96,7 @@ pub(super) fn run(arguments: &DrainArgs, environment: &Environment) -> Result<()
 /// at least one sees the other, and withdraws before it has closed a connection.
 fn claim(ensemble: &mut Ensemble<'_>, id: ServerId, membership: &Membership) -> Result<()> {
     let before = ensemble.drained();
-    ensemble.retry(|ensemble| ask(&session(ensemble, id)?, true, 0))?;
+    ensemble.retry(|ensemble| ask(&session(ensemble, id)?, DrainState::Drained, 0))?;
 
     ensemble.refresh();
     let checked = ensemble.retry(|ensemble| {
@@ -113,7 +113,7 @@ fn claim(ensemble: &mut Ensemble<'_>, id: ServerId, membership: &Membership) -> 
     });
 
     if checked.is_err() && !before.contains(&id) {
-        ensemble.retry(|ensemble| ask(&session(ensemble, id)?, false, 0))?;
+        ensemble.retry(|ensemble| ask(&session(ensemble, id)?, DrainState::Undrained, 0))?;
     }
     checked
 }
@@ -149,9 +149,16 @@ pub(super) fn session(ensemble: &Ensemble<'_>, id: ServerId) -> Result<Client, F
     ensemble.session(|member| member.id == Some(id))
 }
 
-fn ask(client: &Client, is_drained: bool, close_max: i32) -> Result<DrainResponse, Failure> {
+/// The state that a drain request gives the member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum DrainState {
+    Drained,
+    Undrained,
+}
+
+fn ask(client: &Client, state: DrainState, close_max: i32) -> Result<DrainResponse, Failure> {
     let request = DrainRequest {
-        is_drained,
+        is_drained: state == DrainState::Drained,
         close_max,
     };
     let response = client.ask(AdminCommand::DRAIN, &request);
@@ -201,7 +208,7 @@ impl Shedding {
     }
 
     fn close(&mut self, client: &Client, close_max: i32) -> Result<(), Failure> {
-        let mut counts = ask(client, true, close_max)?;
+        let mut counts = ask(client, DrainState::Drained, close_max)?;
         counts.closed = counts.closed.saturating_add(self.counts.closed);
         counts.closed_local = counts.closed_local.saturating_add(self.counts.closed_local);
         self.counts = counts;

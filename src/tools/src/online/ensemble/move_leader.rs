@@ -47,8 +47,9 @@ pub(super) fn run(arguments: &MoveLeaderArgs, environment: &Environment) -> Resu
 /// Returns the id of the new leader.
 pub(crate) fn hand_over(client: &Client, wanted: Option<ServerId>) -> Result<ServerId> {
     let to = wanted.unwrap_or(ANY_SERVER);
-    let ask = |begins| client.hand_over(HandOverRequest { begins, to });
-    let before = ask(true).map_err(explain)?;
+    let begin = HandOverRequest { begins: true, to };
+    let poll = || client.hand_over(HandOverRequest { begins: false, to });
+    let before = client.hand_over(begin).map_err(explain)?;
 
     let began = Instant::now();
     let mut now = before;
@@ -61,7 +62,7 @@ pub(crate) fn hand_over(client: &Client, wanted: Option<ServerId>) -> Result<Ser
         }
 
         std::thread::sleep(POLL_INTERVAL);
-        match ask(false) {
+        match poll() {
             Ok(response) => now = response,
             // The member may close its connections at an election. The client reconnects.
             Err(ErrorCode::CONNECTION_LOSS) => {}

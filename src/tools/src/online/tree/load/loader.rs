@@ -39,6 +39,15 @@ pub(super) enum Pass {
     Write,
 }
 
+/// Which ACL of a znode the load sets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum AclStage {
+    /// An ACL with an entry for the load, which can therefore set the ACL again.
+    Interim,
+    /// The ACL of the dump.
+    Final,
+}
+
 pub(super) struct Loader<'a> {
     arguments: &'a LoadArgs,
     client: &'a Client,
@@ -169,16 +178,16 @@ impl<'a> Loader<'a> {
                 pairs.filter(|(_, step)| step.replaces_data_and_acl())
             };
             let closed = replaced().map(|(record, _)| (&*record.path, plan::exclusive_acl()));
-            self.set_acls(&Vec::from_iter(closed), false)?;
+            self.set_acls(&Vec::from_iter(closed), AclStage::Interim)?;
             let Err((error, path)) = self.write(&batch, &steps) else {
                 let opened =
                     replaced().map(|(record, step)| (&*record.path, step.initial_acl(record)));
-                self.set_acls(&Vec::from_iter(opened), false)?;
+                self.set_acls(&Vec::from_iter(opened), AclStage::Interim)?;
                 break steps;
             };
 
             attempts += usize::from(batch.len() == 1);
-            if !may_pass(error) || attempts == ATTEMPTS_MAX {
+            if !is_retryable(error) || attempts == ATTEMPTS_MAX {
                 let advice = advice(error.code);
                 return Err(failed(format!("cannot load {path}: {advice}")));
             }
@@ -294,7 +303,7 @@ impl<'a> Loader<'a> {
             .iter()
             .filter(|parent| parent.step.sets_acl)
             .map(|Parent { record, .. }| (&*record.path, record.acl.clone()));
-        self.set_acls(&Vec::from_iter(acls), true)
+        self.set_acls(&Vec::from_iter(acls), AclStage::Final)
     }
 
     /// Advances the numbers that are below the dump's, or in the first pass checks that this is
@@ -349,14 +358,14 @@ impl<'a> Loader<'a> {
 
     /// A final ACL may end the load's permission to set the ACL, so NoAuth after a lost response
     /// means success.
-    fn set_acls(&self, acls: &[(&str, Vec<Acl<'_>>)], are_final: bool) -> Result<()> {
+    fn set_acls(&self, acls: &[(&str, Vec<Acl<'_>>)], stage: AclStage) -> Result<()> {
         if self.pass == Pass::Check {
             return Ok(());
         }
 
         let mut is_retry = false;
         retry(self.client, || {
-            let may_be_set = std::mem::replace(&mut is_retry, true) && are_final;
+            let may_be_set = std::mem::replace(&mut is_retry, true) && stage == AclStage::Final;
             let pending = acls
                 .iter()
                 .map(|(path, acl)| (path, self.client.begin_set_acl(path, acl, ANY_VERSION)));
@@ -389,7 +398,7 @@ fn create_kind(kind: Kind) -> CreateKind {
 }
 
 /// Whether a new comparison or a smaller batch may avoid the error.
-fn may_pass(error: WriteError) -> bool {
+fn is_retryable(error: WriteError) -> bool {
     error.index.is_none()
         || matches!(
             error.code,
