@@ -41,9 +41,9 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<PropertyEntry>, MalformedEscape> {
 pub fn write<'a>(entries: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
     let mut out = String::new();
     for (key, value) in entries {
-        escape_into(key, true, &mut out);
+        escape_into(key, Part::Key, &mut out);
         out.push('=');
-        escape_into(value, false, &mut out);
+        escape_into(value, Part::Value, &mut out);
         out.push('\n');
     }
     out
@@ -145,7 +145,15 @@ fn unescape(text: &str) -> Option<String> {
     Some(String::from_utf16_lossy(&units))
 }
 
-fn escape_into(text: &str, is_key: bool, out: &mut String) {
+/// The part of an entry that is escaped. A key needs more escapes than a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Part {
+    Key,
+    Value,
+}
+
+fn escape_into(text: &str, part: Part, out: &mut String) {
+    let is_key = part == Part::Key;
     for (at, c) in text.chars().enumerate() {
         match c {
             '\t' => out.push_str("\\t"),

@@ -171,8 +171,9 @@ pub(super) fn admin_users(admin: &Tls, r: &mut Reader<'_>) -> Option<Tls> {
     };
 
     let crl_by_default = r.boolean("com.sun.net.ssl.checkRevocation", false);
+    let is_used = true;
     Some(Tls {
-        trust_store: Some(store(key, true, r)?),
+        trust_store: Some(store(key, is_used, r)?),
         crl: r.boolean("ssl.crl", crl_by_default),
         reload: r.boolean("client.certReload", false),
         ..admin.clone()
