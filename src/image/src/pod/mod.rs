@@ -73,17 +73,27 @@ pub(crate) fn run(variables: Variables, arguments: &[OsString]) -> Result<()> {
         ["start"] => start::start(chart),
         ["background"] => chart.join_and_renew(),
         ["shrink", count] => chart.shrink(count.parse::<NonZero<Ordinal>>().context(USAGE)?.get()),
-        ["recover"] => chart.request_recovery(false),
-        ["recover", "--yes"] => chart.request_recovery(true),
-        ["join"] => chart.request_join(None, false),
-        ["join", "--yes"] => chart.request_join(None, true),
-        ["join", source] if !source.starts_with('-') => chart.request_join(Some(source), false),
+        ["recover"] => chart.request_recovery(Confirmation::Ask),
+        ["recover", "--yes"] => chart.request_recovery(Confirmation::Given),
+        ["join"] => chart.request_join(None, Confirmation::Ask),
+        ["join", "--yes"] => chart.request_join(None, Confirmation::Given),
+        ["join", source] if !source.starts_with('-') => {
+            chart.request_join(Some(source), Confirmation::Ask)
+        }
         ["join", source, "--yes"] if !source.starts_with('-') => {
-            chart.request_join(Some(source), true)
+            chart.request_join(Some(source), Confirmation::Given)
         }
         ["admin", ..] => execute(chart.tool()?.args(&arguments[1..])),
         _ => bail!(USAGE),
     }
+}
+
+/// Whether the operator has yet to confirm a recovery or a join.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Confirmation {
+    Ask,
+    /// The command line has `--yes`.
+    Given,
 }
 
 /// What a container of the chart belongs to.
@@ -368,7 +378,7 @@ impl ChartContainer {
     }
 
     /// Makes this pod the only member.
-    fn request_recovery(&self, is_confirmed: bool) -> Result<()> {
+    fn request_recovery(&self, confirmation: Confirmation) -> Result<()> {
         // The tool would not find a pod that was added while this one was down.
         if let Some(serving) = self.serving_pods()?.first() {
             let host = self.naming.host(serving.ordinal);
@@ -380,14 +390,14 @@ impl ChartContainer {
 
         let option = format!("--voters={}", self.pod()?.id());
         self.preview(&option, &[])?;
-        if !is_confirmed {
+        if confirmation == Confirmation::Ask {
             confirm()?;
         }
         restart_for(&option)
     }
 
     /// Lets this pod join one that serves, which the operator may have named.
-    fn request_join(&self, named: Option<&str>, is_confirmed: bool) -> Result<()> {
+    fn request_join(&self, named: Option<&str>, confirmation: Confirmation) -> Result<()> {
         let pod = self.pod()?;
         let source = pod.source_among(self.serving_pods()?, named);
         let source = source.map_err(Error::msg)?;
@@ -396,7 +406,7 @@ impl ChartContainer {
         log(format!("this pod will join {host}"));
         let option = format!("--join={host}:{}", pod.election_port);
         self.preview(&option, &["--will-be-listed"])?;
-        if !is_confirmed {
+        if confirmation == Confirmation::Ask {
             confirm()?;
         }
 
