@@ -23,11 +23,12 @@ use self::restore::restore;
 /// Bytes per write.
 const PIECE_BYTES: usize = 256 << 10;
 const WAIT_MAX: Duration = Duration::from_mins(2);
-/// A wait for a checkpoint or a snapshot gets extra time for writing the tree at this rate, which a
-/// slow volume reaches with pacing.
+/// The slowest write rate that a wait allows for. A wait for a checkpoint or a snapshot gets extra
+/// time for writing the tree at this rate, which a slow volume reaches with pacing.
 const BYTES_PER_SECOND_MIN: u64 = 2 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Takes snapshots of the running server, and restores uploaded ones.
 pub struct Backup {
     pub pipeline: Arc<Pipeline>,
     pub checkpoints: Arc<Checkpoints>,
@@ -47,11 +48,13 @@ pub(crate) enum Destination {
     DataDir,
 }
 
+/// A snapshot that has been written.
 pub(crate) struct Taken {
     pub zxid: Zxid,
     pub nodes: u64,
     pub bytes: u64,
-    /// Positioned at the start. The file is already unlinked, so closing frees the space.
+    /// The file for a download, positioned at the start. The file is already unlinked, so closing
+    /// frees the space.
     pub file: Option<File>,
 }
 
@@ -62,8 +65,8 @@ impl Backup {
             .map_err(|_| io::Error::other("another snapshot or restore is in progress"))
     }
 
-    /// Writes a snapshot: with `streaming` an exact one for a download, and otherwise one in
-    /// `version-2`. Blocks.
+    /// Writes a snapshot that includes every transaction applied before the call. A snapshot for a
+    /// download is exact, and not fuzzy. Blocks.
     pub(crate) fn take(&self, destination: Destination) -> io::Result<Taken> {
         let _busy = self.begin()?;
         let wanted = self.pipeline.context().tree.read().applied_zxid();

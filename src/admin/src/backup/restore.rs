@@ -105,7 +105,7 @@ pub fn restore(
     result
 }
 
-/// Stages the new tree, and keeps the present files, whose log ends at `last`.
+/// Stages the new tree, and keeps the present files in the quarantine. Their log ends at `last`.
 fn prepare(state: &StateStore, new: &Tree, last: Zxid) -> Result<Install, StorageError> {
     let install = state.files().stage(new)?;
     let why = format!("the AdminServer's `restore` has replaced the data at zxid {last}");

@@ -14,7 +14,9 @@ use crate::status::Status;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// Asks until this process itself responds at its configured address.
+/// Queries this member's own election address periodically, and raises an alarm while another
+/// process responds there with the same id. Ends once this process itself responds, or once this
+/// member serves and no duplicate responds.
 pub(crate) async fn watch(status: Arc<Status>) {
     let Some(member) = &status.member else {
         return;

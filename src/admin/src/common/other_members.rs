@@ -47,8 +47,8 @@ impl ReportRelay {
         ReportRelay(sender)
     }
 
-    /// Blocks until the next round is complete, so use it only in the pool for the ensemble. `None`
-    /// while the server stops.
+    /// Returns the other members' reports. Blocks until the next round is complete, so use it only
+    /// in the pool for the ensemble. `None` while the server stops.
     pub(crate) fn reports(&self) -> Option<Vec<RelayedReport>> {
         let (request, response) = oneshot::channel();
         self.0.blocking_send(request).ok()?;
@@ -56,6 +56,8 @@ impl ReportRelay {
     }
 }
 
+/// Answers the requests of `mbrs` in rounds. All waiting requests share the reports of the next
+/// round, and a pause follows each round.
 async fn relay(own: Weak<QuorumPeer>, mut requests: mpsc::Receiver<RelayRequest>) {
     let mut methods = BTreeMap::new();
     let mut waiting = Vec::new();
@@ -112,7 +114,9 @@ pub(crate) enum QueryMethod {
     Neither(Instant),
 }
 
-/// Asks one member. `before` is how that member was queried last time.
+/// Asks one member for a report, and returns the method that was used. `before` is how that member
+/// was queried last time. Unless the election port worked then, `srvr` goes first, because a Java
+/// server logs an error for each query on the election port.
 pub(crate) async fn ask(
     own: &Arc<QuorumPeer>,
     view: &MemberView,

@@ -20,12 +20,13 @@ use bytes::Bytes;
 use net::fair_semaphore::FairSemaphore;
 use net::http::{Response, StatusCode};
 
-/// Few threads, because the allocator retains megabytes for each thread that has built a response.
+/// The number of threads in the cheap pool. All pools are small, because the allocator retains
+/// megabytes for each thread that has built a response.
 const CHEAP_THREADS: usize = 2;
 const EXPENSIVE_THREADS: usize = 1;
 pub(crate) const ENSEMBLE_THREADS: usize = 2;
-/// Smaller listings are never refused, so that operators can inspect a server that is short of
-/// memory.
+/// The size from which a listing can be refused. Smaller listings are never refused, so that
+/// operators can inspect a server that is short of memory.
 const LARGE_BYTES_MIN: usize = 1 << 20;
 /// Limit on the paths in one listing of watches or ephemerals, however much memory there is.
 const LISTING_BYTES_MAX: usize = 64 << 20;
@@ -60,8 +61,8 @@ impl Pools {
         LISTING_BYTES_MAX.min(self.output.limit() / 4)
     }
 
-    /// Listings may fill half of the account, so that a stranger cannot cause the eviction of
-    /// clients.
+    /// Refuses a large listing if the memory account for output has no space. Listings may fill
+    /// only half of the account, so that a stranger cannot cause the eviction of clients.
     pub(crate) fn check_space(&self, listing: &str) -> Result<(), NoSpace> {
         let bytes = listing.len();
         if bytes >= LARGE_BYTES_MIN && self.output.used() + bytes > self.output.limit() / 2 {

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::common::access::users;
 use crate::diagnoses::query::{Inquiry, NoResponse, Query, Sourced};
 
-/// The children are sorted while the tree is locked.
+/// The maximum number of children of a lock. The children are sorted while the tree is locked.
 const CHILDREN_MAX: u32 = 20_000;
 /// The znodes and ACL entries that a search for locks visits while the tree is locked.
 const SEARCH_WORK_MAX: usize = 50_000;
@@ -63,8 +63,8 @@ pub struct Participant {
     pub mode: String,
     /// A contender's name, or a watched path.
     pub znode: String,
-    /// This and the remaining fields need the permission to read the znode. `None` unless the znode
-    /// is ephemeral.
+    /// The session that owns the znode or the watch. This and the remaining fields need the
+    /// permission to read the znode. `None` unless the znode is ephemeral.
     pub session: Option<String>,
     #[serde(rename = "age_ms")]
     pub age: Option<Millis>,
@@ -85,7 +85,7 @@ base::named_enum! {
 #[derive(Serialize, Deserialize)]
 pub struct LockBelow {
     pub path: String,
-    /// The first, if the lock is shared.
+    /// The holder, or the first holder if the lock is shared.
     pub holder: Participant,
     pub waiting: usize,
 }
@@ -105,7 +105,7 @@ pub(crate) struct LockReport {
     lock: Lock,
     /// The sessions of the contenders and of the holders below, if the user may know them.
     owners: Vec<SessionId>,
-    /// Without the contenders, who watch each other.
+    /// The watchers, without the contenders, who watch each other.
     watchers: Vec<Participant>,
     watcher_count: usize,
     /// By session: those of the owners and watchers that are connected to this server.
@@ -279,7 +279,8 @@ impl LockReport {
         }
     }
 
-    /// Searches breadth first, and only where the user could list the children.
+    /// Adds the locks below `top` to the report, up to the limits on work and size. Searches
+    /// breadth first, and only where the user could list the children.
     fn add_locks_below(&mut self, tree: &Tree, top: NodeId, may_read: impl Fn(&Node) -> bool) {
         let mut parents = VecDeque::from([top]);
         let mut work = 0;
@@ -383,6 +384,7 @@ fn queue(tree: &Tree, id: NodeId) -> Result<Vec<Contender<'_>>, String> {
 }
 
 impl Contender<'_> {
+    /// Infers the recipe and the sequence number from a znode's name.
     fn of(node: &Node) -> Contender<'_> {
         let name = node.name();
         let at = name.len().checked_sub(SEQUENCE_DIGITS);
@@ -418,7 +420,8 @@ impl Contender<'_> {
     }
 }
 
-/// `thread-` does not end with the word `read-`.
+/// Whether `text` ends with `word`, and not with a longer word. For example, `thread-` does not end
+/// with the word `read-`.
 fn ends_with_word(text: &str, word: &str) -> bool {
     let is_separate = |rest: &str| word.starts_with('_') || !rest.ends_with(char::is_alphabetic);
     text.strip_suffix(word).is_some_and(is_separate)
@@ -433,12 +436,12 @@ fn holders(queue: &[Contender<'_>]) -> usize {
     queue.iter().take_while(holds).count()
 }
 
-/// Whether the contenders take turns.
+/// Whether the contenders form a lock's queue, which needs sequence numbers.
 fn is_lock(queue: &[Contender<'_>]) -> bool {
     queue.first().is_some_and(|first| first.sequence.is_some())
 }
 
-/// The nearest first.
+/// Returns the ancestors of a path, the nearest first.
 fn ancestors(path: &str) -> impl Iterator<Item = &str> {
     let slashes = path.trim_end_matches('/').rmatch_indices('/');
     slashes.map(|(at, _)| &path[..at.max(1)])

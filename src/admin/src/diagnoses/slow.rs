@@ -15,7 +15,8 @@ use crate::common::access::history_filter;
 use crate::diagnoses::events::{self, Line};
 use crate::diagnoses::query::{Inquiry, NoResponse, Query, Sourced, sourced};
 
-/// Keeps a response below a client's `jute.maxbuffer`.
+/// The maximum number of requests in one member's report. Keeps a response below a client's
+/// `jute.maxbuffer`.
 const REQUESTS_MAX: usize = 100;
 
 /// One member's slow log, as one user may see it.
@@ -41,6 +42,8 @@ pub struct SlowRequests {
     pub summary: String,
 }
 
+/// Merges the slow requests and the pauses of all members since that time, and names the likely
+/// cause.
 pub fn gather(inquiry: &mut Inquiry<'_>, since: WallTime) -> Result<SlowRequests, NoResponse> {
     let mut requests = Vec::new();
     let mut pauses = Vec::new();
@@ -70,8 +73,8 @@ pub fn gather(inquiry: &mut Inquiry<'_>, since: WallTime) -> Result<SlowRequests
     })
 }
 
-/// The waits that ended after that time. The caller has checked that the user may operate the
-/// server.
+/// Reports this member's slow requests and pauses that ended at `since` or later. The caller has
+/// checked that the user may operate the server.
 pub(crate) fn report(context: &Context, since: WallTime, ids: &[Id]) -> SlowReport {
     let mut requests = context.slow_log.requests();
     let mut counts = BTreeMap::new();

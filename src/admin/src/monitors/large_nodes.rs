@@ -92,6 +92,8 @@ impl LargeNodeScan {
 }
 
 impl Progress {
+    /// Examines the next batch of znodes for large responses and high counters. `next` is `None`
+    /// afterwards if the scan is complete.
     fn scan_batch(&mut self, tree: &Tree) {
         let (nodes, next) = tree.some(self.next.unwrap_or(NodeId::ROOT), BATCH_NODES);
         for (id, node) in nodes {

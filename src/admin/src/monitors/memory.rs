@@ -22,8 +22,8 @@ pub struct MemoryMonitor {
     outstanding: Mutex<Reservation>,
     /// The number of refused writes when the tree last had space.
     old_refusals: AtomicU64,
-    /// The alarm is raised for the whole process, and so must not lower the thresholds of the tree
-    /// and the watches.
+    /// Whether the alarm is raised for the whole process. Such an alarm must not lower the
+    /// thresholds of the tree and the watches.
     is_process_low: AtomicBool,
 }
 
@@ -80,7 +80,8 @@ impl MemoryMonitor {
         alarms.set(AlarmKind::MemoryLow, warning.or(of_process));
     }
 
-    /// Explains the refusals from the first refused write until the tree has shrunk.
+    /// Explains why writes are refused. Returns a text from the first refused write until the tree
+    /// has shrunk.
     pub fn refusal(&self) -> Option<String> {
         let context = self.pipeline.context();
         let refusals = context.settings.memory.tree.refusals();

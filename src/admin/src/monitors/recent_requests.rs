@@ -22,6 +22,7 @@ impl Default for RecentRequests {
 }
 
 impl RecentRequests {
+    /// Returns the client's requests per hour, averaged since the older of the two counts.
     pub(crate) fn per_hour(&self, client: &Client) -> i64 {
         let (since, totals) = &self.0.lock()[0];
         let before = totals.get(&client.id).copied().unwrap_or(0);

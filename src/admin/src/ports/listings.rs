@@ -55,7 +55,8 @@ pub(crate) fn session_stats(client: &Client) -> Option<SessionStats> {
     })
 }
 
-/// Java NIO's bits: 1 while the server is reading; 0 for the connection that sent the command.
+/// Returns the interest set that Java's NIO would show for a connection: 1 while the server is
+/// reading; 0 for the connection that sent the command.
 pub(crate) fn interest_ops(client: &Client) -> u8 {
     client.session().is_some().into()
 }
@@ -106,7 +107,7 @@ fn last_operation(op: OpCode) -> &'static str {
 /// Items by the time at which they expire.
 pub(crate) type Buckets<T> = BTreeMap<WallTime, Vec<T>>;
 
-/// `items` come with their expiry.
+/// Groups items by their expiry, converted to wall-clock time.
 pub(crate) fn buckets<T>(
     context: &Context,
     items: impl Iterator<Item = (T, SessionTime)>,
@@ -173,7 +174,7 @@ pub(crate) fn ephemerals(context: &Context, bytes_max: usize) -> Vec<(SessionId,
     all
 }
 
-/// Of data and exists watches. No listing shows child watches.
+/// The counts of data and exists watches. No listing shows child watches.
 #[derive(Default, Serialize)]
 pub(crate) struct WatchSummary {
     pub num_connections: usize,

@@ -60,7 +60,7 @@ pub struct Report {
     pub zxid: Option<Zxid>,
     pub nodes: Option<u64>,
     pub clients: Option<u64>,
-    /// A counter.
+    /// The number of requests received so far.
     pub requests: Option<u64>,
     #[serde(flatten)]
     pub process: ProcessReport,
@@ -82,7 +82,7 @@ pub struct RelayedReport {
 }
 
 impl RelayedReport {
-    /// Leaves out what only a status query gets.
+    /// Wraps a report for relaying, without the parts that only a status query gets.
     pub(crate) fn new(id: ServerId, mut report: Report) -> RelayedReport {
         report.member.history = None;
         report.process.dashboard = None;
@@ -93,7 +93,8 @@ impl RelayedReport {
         }
     }
 
-    /// Dates the report by the request, so that it never passes for newer than it is.
+    /// Unwraps the report, and dates it by the request, so that the report never passes for newer
+    /// than it is.
     pub(crate) fn to_report(&self, asked_at: Instant) -> Report {
         Report {
             is_java: self.is_java,
@@ -107,11 +108,11 @@ impl RelayedReport {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ProcessReport {
-    /// Changes at a restart.
+    /// Identifies the process, and so changes at a restart.
     pub instance: Option<u64>,
     /// Why the server does not serve.
     pub outage: Option<String>,
-    /// Of the memory account for the tree. At the limit, writes are refused.
+    /// The usage of the memory account for the tree. At the limit, writes are refused.
     pub memory_used_bytes: Option<u64>,
     pub memory_limit_bytes: Option<u64>,
     pub disk_free_bytes: Option<u64>,

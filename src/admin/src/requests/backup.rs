@@ -25,9 +25,10 @@ use crate::backup::{Backup, Destination, Taken};
 use crate::common::access::who;
 use crate::status::Status;
 
-/// A chunk of the log exceeds this by at most one transaction.
+/// The size of a chunk. A chunk of the log exceeds this by at most one transaction.
 const CHUNK_BYTES: usize = 1 << 20;
-/// A tool that stops reading its snapshot must not keep other backups out.
+/// How long a download may be idle before the snapshot is dropped. A tool that stops reading its
+/// snapshot must not keep other backups out.
 const IDLE_MAX: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -88,7 +89,7 @@ pub struct SnapshotChunk<'a> {
 }
 
 pub(super) struct RemoteBackups {
-    /// Owned by its task.
+    /// The current download, which its task owns.
     download: Mutex<Weak<Download>>,
 }
 
@@ -106,6 +107,7 @@ struct Download {
 }
 
 impl RemoteBackups {
+    /// Answers a backup request with the position, a chunk of the log, or a chunk of the snapshot.
     /// Sends nothing after `applied`, which is committed. Whatever the log truncates or appends
     /// later lies beyond.
     pub(crate) fn execute(
@@ -163,6 +165,7 @@ impl RemoteBackups {
     }
 }
 
+/// Describes the tree and the log, after waiting until the log has every applied transaction.
 fn position(status: &Status) -> Result<Position, AdminError> {
     let identity = data_identity(&status.backup.storage).map_err(refused)?;
 
@@ -206,6 +209,8 @@ fn log_chunk(log: &LogHandle, after: Zxid, up_to: Zxid) -> Result<Vec<u8>, Admin
     Ok(jute::to_vec(&LogChunk { txns })?)
 }
 
+/// Encodes the chunk at `offset`, or tells the tool to ask again while this connection has no
+/// finished snapshot.
 fn snapshot_chunk(download: Option<Arc<Download>>, offset: i64) -> Result<Vec<u8>, AdminError> {
     let mut chunk = SnapshotChunk {
         is_pending: true,

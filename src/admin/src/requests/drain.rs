@@ -18,6 +18,8 @@ use telemetry::events::ServerEvent;
 use crate::common::access::who;
 use crate::status::Status;
 
+/// Begins or ends the drain. While the member is drained, each request also closes up to
+/// `close_max` connections.
 pub(super) fn execute(status: &Status, request: &AdminRequest) -> Result<Vec<u8>, AdminError> {
     let DrainRequest {
         is_drained,

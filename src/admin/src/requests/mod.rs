@@ -86,6 +86,8 @@ pub(crate) fn pool_for(status: &Status, query: &Query) -> Arc<FairSemaphore> {
     }
 }
 
+/// Checks the right that the request's command needs, and executes the command. `query` is the
+/// parsed body of a `QUERY`.
 fn execute(
     status: &Status,
     backups: &RemoteBackups,

@@ -36,8 +36,8 @@ use crate::report::{
 
 /// The Java server's default trace mask.
 const TRACE_MASK: i64 = 306;
-/// Contact with a quorum is renewed several times a second. After this long, the role is only a
-/// memory.
+/// How long after the last contact with a quorum a member reports `NoContact`, although the member
+/// still has its role. Contact is renewed several times a second.
 const CONTACT_AGE_MAX: Duration = Duration::from_secs(2);
 
 pub struct Status {
@@ -46,7 +46,7 @@ pub struct Status {
     pub connections: Arc<Connections>,
     pub memory: MemoryMonitor,
     pub large_nodes: LargeNodeScan,
-    /// As of the start.
+    /// The configuration as of the start.
     pub(crate) config: Config,
     /// The settings in force. `None` until the first reload.
     pub reloaded_source: Mutex<Option<ConfigSource>>,
@@ -108,7 +108,8 @@ impl Status {
         reloaded.as_ref().unwrap_or(&self.config.source).clone()
     }
 
-    /// `None` while the server has no leader, synchronises or shuts down.
+    /// Returns the role in which the server serves. `None` while the server has no leader,
+    /// synchronises or shuts down.
     pub fn role(&self) -> Option<ReportedRole> {
         match self.peer() {
             Some(peer) => peer.role.filter(|_| peer.is_serving),
@@ -117,7 +118,8 @@ impl Status {
         }
     }
 
-    /// `None` also in read-only mode, in which Java shows nothing of the ensemble.
+    /// Returns this member's position in the ensemble. `None` on a standalone server, and also in
+    /// read-only mode, in which Java shows nothing of the ensemble.
     pub(crate) fn peer(&self) -> Option<Position> {
         let member = self.member.as_ref()?;
         (self.context.role() != PipelineRole::ReadOnly).then(|| member.position())
@@ -229,6 +231,8 @@ impl Status {
         report
     }
 
+    /// Derives the state for the report. Stopping takes precedence over all else, and a lost
+    /// contact with the quorum over a drain.
     fn state(&self, role: Option<ReportedRole>, position: Option<&Position>) -> ServerState {
         let contact_age = position.and_then(|position| position.contact_age);
         let serves_clients = self.context.serves_clients();
@@ -275,12 +279,12 @@ impl Status {
         metrics
     }
 
-    /// 0 on a standalone server.
+    /// Returns this server's id, or 0 on a standalone server.
     pub(crate) fn server_id(&self) -> ServerId {
         self.member_id().unwrap_or_default()
     }
 
-    /// `None` for a standalone server.
+    /// Returns this member's id, or `None` for a standalone server.
     pub(crate) fn member_id(&self) -> Option<ServerId> {
         self.member.as_ref().and(self.config.server_id)
     }

@@ -100,8 +100,8 @@ fn common_settings(status: &Status) -> BTreeMap<String, String> {
     BTreeMap::from(settings.map(|(name, value)| (name.to_owned(), value.to_string())))
 }
 
-/// Reads the running server and not its configuration, because a reload or a reconfiguration can
-/// change each answer.
+/// Reports what protects the client ports now. Reads the running server and not its configuration,
+/// because a reload or a reconfiguration can change each answer.
 fn protections(status: &Status) -> Protections {
     let live = status.context.settings.live.get();
     let sasl = status.pipeline.sasl();

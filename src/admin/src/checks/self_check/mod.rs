@@ -34,7 +34,8 @@ const INTERVAL_AT_RISK: Duration = Duration::from_secs(10);
 /// over sooner.
 const GRACE: Duration = Duration::from_secs(30);
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
-/// Anybody can ask for a rehearsal, so those share the files that were read this recently.
+/// How long rehearsals reuse one read of the files. Anybody can ask for a rehearsal, so not every
+/// request may cause a read.
 const READ_REUSE: Duration = Duration::from_millis(250);
 
 /// The settings with which the member would dial and accept others after a restart, or why there
@@ -69,8 +70,8 @@ impl NextStart {
     }
 }
 
-/// Stands for a finding in the report. The finding's own text is only logged, because it may name
-/// files and values.
+/// Returns the generic text that replaces a finding in the report. The finding's own text is only
+/// logged, because it may name files and values.
 fn summary(impact: Impact) -> &'static str {
     match impact {
         Impact::Unchecked => "only a new process can try its Kerberos settings",
@@ -85,13 +86,14 @@ fn summary(impact: Impact) -> &'static str {
 
 pub struct SelfCheck {
     read_files: Box<dyn Fn() -> NextStart + Send + Sync>,
-    /// Locked during a read, so that a hanging disk blocks only one thread.
+    /// The latest read of the files, and when that read began. Locked during a read, so that a
+    /// hanging disk blocks only one thread.
     last_read: Arc<tokio::sync::Mutex<Option<(Instant, NextStart)>>>,
     state: Arc<SelfCheckState>,
 }
 
 impl SelfCheck {
-    /// `read_files` may block.
+    /// Creates the self-check. `read_files` reads what a restart would read, and may block.
     pub fn new(read_files: impl Fn() -> NextStart + Send + Sync + 'static) -> Arc<SelfCheck> {
         Arc::new(SelfCheck {
             read_files: Box::new(read_files),
@@ -126,6 +128,9 @@ impl SelfCheck {
         self.state.request();
     }
 
+    /// Reads the files as a restart would, or reuses a read that began at most `age_max` before
+    /// this call. A read that times out counts as a fault of both the next start and the next
+    /// election.
     async fn next_start(self: Arc<Self>, age_max: Duration) -> NextStart {
         let asked_at = Instant::now();
         let reading = async {
@@ -179,7 +184,8 @@ impl Checker {
         }
     }
 
-    /// Returns `None` unless the member serves under one leader throughout.
+    /// Runs one self-check: rereads this member's files, and probes the other voters. Returns
+    /// `None` unless the member serves under one leader throughout.
     async fn check(&mut self) -> Option<Check> {
         let position = self.member.position();
         let epoch = position.epoch?;
@@ -274,6 +280,8 @@ impl Checker {
         has_offered_here || reports.any(|report| report.offers.contains(&voter))
     }
 
+    /// Raises `RestartUnsafe` once a risk has lasted for [`GRACE`], and clears the alarm otherwise.
+    /// Only the leader can see a risk.
     fn update_alarm(&mut self) {
         let risk = self.survey().and_then(|survey| survey.restarts().risk());
         let since = self.at_risk_since.unwrap_or_else(Instant::now);

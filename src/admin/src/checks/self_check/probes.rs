@@ -17,7 +17,9 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// Also returns the voter's report. `next` is `None` if this member would not start.
+    /// Dials the voter with the running settings and with those of this member's next start, and
+    /// asks the voter for a rehearsal. Returns the outcomes, and the voter's report. `next` is
+    /// `None` if this member would not start.
     pub(super) async fn probe(
         self,
         running: Arc<ElectionNetConfig>,
@@ -63,6 +65,9 @@ impl Target {
         }
     }
 
+    /// Probes the voter's election port and quorum port, and returns the faults and the voter's
+    /// report. A refusal at the quorum port is a fault only at the leader, because a follower keeps
+    /// that port closed.
     async fn dial(self, settings: &ElectionNetConfig) -> (Ports, Option<Report>) {
         let (response, connected) = tokio::join!(
             settings.probe_election_port(self.voter),

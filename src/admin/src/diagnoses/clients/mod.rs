@@ -18,7 +18,8 @@ use crate::diagnoses::query::{Inquiry, NoResponse, Query, Sourced, sourced};
 use crate::status::Status;
 
 const PAGE_ROWS: usize = 100;
-/// Each member sends its rows up to the end of the page, so the ranking ends somewhere.
+/// The length of the longest ranking. Each member sends its rows up to the end of the page, so the
+/// ranking ends somewhere.
 const ROWS_MAX: usize = 5000;
 
 #[derive(Serialize)]
@@ -96,6 +97,7 @@ impl ClientRow {
     }
 }
 
+/// Ranks the clients of all members by the column `order`, and returns the page at `offset`.
 pub(crate) fn gather(
     inquiry: &mut Inquiry<'_>,
     order: &str,
@@ -108,8 +110,8 @@ pub(crate) fn gather(
     Ok(page(rankings, order, offset.into()))
 }
 
-/// What anybody may see: this member's clients without their users, as in the AdminServer's
-/// `connections`.
+/// Returns the page that anybody may see: this member's clients without their users, as in the
+/// AdminServer's `connections`.
 pub(crate) fn public_page(status: &Status, order: &str, offset: u16) -> Page {
     let mut own = ranking(status, order, offset.into());
     for row in &mut own.rows {
@@ -140,6 +142,8 @@ fn page(rankings: Vec<Sourced<Ranking>>, order: &str, offset: usize) -> Page {
     }
 }
 
+/// Ranks this member's clients by the column `order`, and returns all rows up to the end of the
+/// page at `offset`. The earlier rows are needed to merge the members' rankings.
 pub(crate) fn ranking(status: &Status, order: &str, offset: usize) -> Ranking {
     status.recent_requests.record_counts(&status.connections);
 

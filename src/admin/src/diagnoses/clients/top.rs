@@ -25,6 +25,8 @@ pub struct TopPage {
     pub paths: Vec<HotPath>,
 }
 
+/// Returns one page of this member's connections, beginning at the connection id `from`. The first
+/// page also has the busiest paths of the last `window`.
 pub(crate) fn list(
     context: &Context,
     connections: &Connections,

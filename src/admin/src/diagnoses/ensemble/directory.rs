@@ -15,11 +15,12 @@ use proto::membership::{ListenAddress, Membership};
 use super::Address;
 use crate::report::Report;
 
+/// What is known so far about the members and their client addresses.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Directory {
     pub membership: Option<Membership>,
-    /// A member's own file often has a wildcard in place of the member's host, so hosts come from
-    /// all memberships.
+    /// Each member's host. A member's own file often has a wildcard in place of the member's host,
+    /// so hosts come from all memberships.
     hosts: BTreeMap<ServerId, String>,
     announced: BTreeMap<ServerId, ClientAddresses>,
     /// The given addresses at which a Java member has told its id.
@@ -30,6 +31,7 @@ pub(super) struct Directory {
     given_hosts: BTreeSet<String>,
 }
 
+/// The client address at which to ask one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Location {
     pub address: Address,
@@ -49,7 +51,9 @@ impl Directory {
         }
     }
 
-    /// Of reports that are equally trustworthy, the last one's membership wins.
+    /// Takes the membership and the announced client addresses from these reports. A member in a
+    /// quorum is trusted most, then a later epoch, then the leader, and then a higher version of
+    /// the membership. Of reports that are equally trustworthy, the last one's membership wins.
     pub(crate) fn learn(&mut self, reports: &[&Report]) {
         let mut reports = reports.to_vec();
         reports.sort_by_key(|report| {
@@ -91,9 +95,9 @@ impl Directory {
         self.membership = Some(membership.clone());
     }
 
-    /// For a Java member that the operator named. The address itself may be a load balancer's,
-    /// behind which another member would pass for this one. So the host counts only if no other is
-    /// known.
+    /// Records the id of a Java member that has responded at an address which the operator named.
+    /// The address itself may be a load balancer's, behind which another member would pass for this
+    /// one. So the host counts only if no other is known.
     pub(crate) fn learn_java(&mut self, id: ServerId, address: &Address) {
         self.identified_java.insert(address.clone());
         self.hosts.entry(id).or_insert_with(|| address.host.clone());
@@ -112,6 +116,9 @@ impl Directory {
             .flat_map(|members| members.servers.keys().copied())
     }
 
+    /// Returns the client address of a member. If neither the member's line nor an announcement has
+    /// a port, the port is guessed from the other members or from the operator's address. `None` if
+    /// the host is unknown, or if a guess is needed and another member has the same host.
     pub(crate) fn locate(&self, id: ServerId) -> Option<Location> {
         let host = self.hosts.get(&id);
         let Some(listen) = self.listen_address(id) else {
@@ -170,6 +177,8 @@ impl Directory {
         is_in_line || self.given_hosts.contains(host)
     }
 
+    /// Returns the listen address that fits the caller's use of TLS. The member's line takes
+    /// precedence over an announcement.
     fn listen_address(&self, id: ServerId) -> Option<&ListenAddress> {
         let line = self.membership.as_ref()?.servers.get(&id)?;
         let announced = self.announced.get(&id);

@@ -24,7 +24,7 @@ impl Protection {
         Protection::NoRemotePlaintext,
     ];
 
-    /// `None` if the member has not told.
+    /// Whether a member has this protection. `None` if the member has not reported that.
     fn is_in_force(self, reported: Protections) -> Option<bool> {
         match self {
             Protection::RequiredLogin => reported.requires_login,
@@ -43,7 +43,8 @@ pub struct ProtectionGap {
 }
 
 impl ProtectionGap {
-    /// A predicate for the weaker members, and what to do.
+    /// Returns the warning about a weaker member, and what to do. The text continues a sentence
+    /// that begins with the member's name, as in "requires no login, unlike server 2".
     pub fn warning(&self) -> String {
         let (lack, remedy, section) = match self.protection {
             Protection::RequiredLogin => (
@@ -72,7 +73,8 @@ impl ProtectionGap {
 }
 
 impl Survey {
-    /// A member that does not report a protection, such as a Java member, counts for neither side.
+    /// Lists the protections that some members have and others lack. A member that does not report
+    /// a protection, such as a Java member, counts for neither side.
     pub fn protection_gaps(&self) -> Vec<ProtectionGap> {
         let members_with = |protection: Protection, is_in_force| {
             let reports = self.members.iter().filter_map(self_check);

@@ -39,7 +39,8 @@ base::named_enum! {
 pub struct Restarts {
     outlooks: BTreeMap<ServerId, Outlook>,
     voters: Vec<ServerId>,
-    /// All that the members have found, harmful or not. Each text is a predicate for the member.
+    /// All that the members have found, harmful or not. Each text continues a sentence that begins
+    /// with the member's name, as in "could not lead: ...".
     pub faults: Vec<(ServerId, String)>,
     /// For each member whose outlook is unknown although the checks are complete, the reason.
     pub doubts: BTreeMap<ServerId, String>,
@@ -77,6 +78,8 @@ impl Restarts {
 }
 
 impl Survey {
+    /// Predicts the outcome of each serving member's restart. The prediction is empty unless a
+    /// leader is known and all voters serve.
     pub fn restarts(&self) -> Restarts {
         let Some(checks) = Checks::of(self) else {
             return Restarts::default();
@@ -185,6 +188,9 @@ impl<'a> Checks<'a> {
         })
     }
 
+    /// Predicts what this member's restart would lead to. The first finding decides: the quorum
+    /// always needs the member; a possible next leader would get no quorum; the member could not
+    /// rejoin such a leader; or evidence is missing.
     fn outlook(&self, member: ServerId) -> Outlook {
         let can_lead = |leader| {
             self.check(leader).is_none_or(|check| check.lead.is_none())
@@ -235,40 +241,48 @@ impl<'a> Checks<'a> {
         (!doubts.is_empty()).then(|| doubts.join(", and "))
     }
 
-    /// A follower's quorum port is closed, so a refusal there normally shows that packets arrive.
-    /// It shows nothing to a member that is also refused at the leader's open port.
+    /// Whether the leader's quorum port has refused this member's probe. A follower's quorum port
+    /// is closed, so a refusal there normally shows that packets arrive. It shows nothing to a
+    /// member that is also refused at the leader's open port.
     fn is_refused_by_leader(&self, member: ServerId) -> bool {
         let ports = self.ports(member, self.leader, None);
         ports.is_some_and(|ports| ports.quorum.as_deref() == Some(REFUSED))
     }
 
-    /// A member that starts follows a leader only after it has heard of that leader from a quorum.
+    /// Whether the member would start again, and could then follow `leader`. A member that starts
+    /// follows a leader only after it has heard of that leader from a quorum.
     fn comes_back(&self, member: ServerId, leader: ServerId) -> bool {
         self.check(member).is_none_or(|check| check.start.is_none())
             && self.is_quorum_without(member, |id| self.exchange_votes(member, id, Some(member)))
             && self.follows(member, leader, Some(member))
     }
 
-    /// A voter that could not take part in an election never counts.
+    /// Whether the voters that `counts` accepts form a quorum without `member`. A voter that could
+    /// not take part in an election never counts.
     fn is_quorum_without(&self, member: ServerId, counts: impl Fn(ServerId) -> bool) -> bool {
         let can_vote = |id| self.check(id).is_none_or(|check| check.vote.is_none());
         self.quorum
             .met(|id| id != member && can_vote(id) && counts(id))
     }
 
+    /// Whether `learner` could exchange votes with `leader`, and connect to the leader's quorum
+    /// port. `restarted` names the member that uses the settings of its next start.
     fn follows(&self, learner: ServerId, leader: ServerId, restarted: Option<ServerId>) -> bool {
         let ports = self.ports(learner, leader, restarted);
         ports.is_none_or(|ports| ports.quorum.is_none())
             && self.exchange_votes(learner, leader, restarted)
     }
 
-    /// Both directions count, because the smaller id dials to have the larger one dial back.
+    /// Whether no probe of the election ports has failed between the two members. Both directions
+    /// count, because the smaller id dials to have the larger one dial back.
     fn exchange_votes(&self, one: ServerId, other: ServerId, restarted: Option<ServerId>) -> bool {
         let both = [(one, other), (other, one)].into_iter();
         both.filter_map(|(from, to)| self.ports(from, to, restarted))
             .all(|ports| ports.election.is_none())
     }
 
+    /// Returns the outcome of the probe from one member to another, for the case that `restarted`
+    /// has restarted. `None` if there is no such probe.
     fn ports(&self, from: ServerId, to: ServerId, restarted: Option<ServerId>) -> Option<&Ports> {
         let probes = &self.check(from)?.probes;
         let probe = probes.iter().find(|probe| probe.voter == to)?;
@@ -279,6 +293,7 @@ impl<'a> Checks<'a> {
         })
     }
 
+    /// Returns the member's latest self-check, unless that check began before the start of a voter.
     fn check(&self, member: ServerId) -> Option<&Check> {
         let latest = self.reports.get(&member)?.latest.as_ref();
         latest.filter(|check| check.age.0 <= self.age_max)
@@ -293,8 +308,9 @@ impl<'a> Checks<'a> {
         self.is_complete(member) && self.quorum.voters().iter().all(|id| self.is_complete(*id))
     }
 
-    /// Among Java members, a member may have nobody to probe, or may not know that another checks
-    /// itself.
+    /// Whether the member has probed at least one voter, and has skipped only voters that run no
+    /// self-checks. Among Java members, a member may have nobody to probe, or may not know that
+    /// another checks itself.
     fn has_checked_all(&self, member: ServerId) -> bool {
         let is_exempt = |id| !self.reports.contains_key(id);
         self.check(member)

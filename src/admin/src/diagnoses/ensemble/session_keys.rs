@@ -50,7 +50,8 @@ impl Survey {
             && self.incompatible_members().is_none()
     }
 
-    /// Whether the member has the keys of the majority, and its clients could move to a member with
+    /// Whether the member must not stop until the incompatible keys are repaired. That is so if the
+    /// member has the keys of the majority, and its clients could move to a member with
     /// incompatible ones. The minority may stop even without a visible change, because a container
     /// gets its files only when it starts.
     fn should_await_repair(&self, id: ServerId) -> bool {

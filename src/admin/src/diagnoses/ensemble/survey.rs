@@ -17,10 +17,11 @@ use crate::report::{RelayedReport, Report, ReportedRole, ServerState};
 
 /// The least time between two rounds, and so the delay beyond which a member lags.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The given member names the others, and those may know of addresses or members that the first has
-/// missed.
+/// The maximum number of waves of parallel queries in one round. The given member names the others,
+/// and those may know of addresses or members that the first has missed.
 const WAVES_MAX: usize = 4;
-/// A server must not make the tool start any number of threads.
+/// The maximum number of addresses in one wave. A server must not make the tool start any number of
+/// threads.
 const ADDRESSES_MAX: usize = 512;
 
 type Responses = BTreeMap<Address, Result<Report, NoReport>>;
@@ -180,7 +181,7 @@ impl Member {
         address.ok_or(AskError::NotServing(report.state))
     }
 
-    /// Java knows no administrative request.
+    /// Fails for a Java member, because Java knows no administrative request.
     pub fn check_not_java(&self) -> Result<(), AskError> {
         if self.is_java() {
             return Err(AskError::Java);
@@ -198,6 +199,7 @@ pub(crate) fn server_name(server: Option<ServerId>) -> String {
 }
 
 impl Survey {
+    /// Takes a first survey, starting from the addresses and the membership that the operator gave.
     pub fn take(probe: &impl Probe) -> Survey {
         let given = probe.given();
         let mut directory = Directory::new(given.uses_tls, &given.addresses);
@@ -240,6 +242,9 @@ impl Survey {
             .max_by_key(|member| member.reported().map(|report| report.epoch))
     }
 
+    /// Takes one survey in waves. Each wave asks all known addresses that have not been asked yet,
+    /// and adds what the responses tell to `directory`. For example, the first wave asks the given
+    /// server 1, whose membership leads the second wave to servers 2 and 3.
     fn round(probe: &impl Probe, mut directory: Directory) -> Survey {
         let given = probe.given().addresses;
         let mut responses = Responses::new();
@@ -292,6 +297,8 @@ impl Survey {
         })
     }
 
+    /// Builds the survey from the responses of one round: a row for each member, or without a
+    /// membership for each given address. `relay` asks one member for the reports of the others.
     fn assemble(
         directory: Directory,
         responses: &Responses,
@@ -347,7 +354,8 @@ impl Survey {
         survey.with_members(membership, members)
     }
 
-    /// Relates the members to the leader.
+    /// Sets the membership and the members, and compares each serving member with the leader: how
+    /// many transactions the member lags, and whether the member is stale.
     pub fn with_members(mut self, membership: Membership, members: Vec<Member>) -> Survey {
         self.membership = Some(membership);
         self.members = members;
@@ -371,6 +379,9 @@ impl Survey {
         self
     }
 
+    /// Derives what takes two surveys: each member's request rate, and whether the member is
+    /// lagging. A member is lagging if it still lacks a transaction that the leader had in
+    /// `earlier`, or if its disk is stalled.
     pub fn compare_with(&mut self, earlier: &Survey) {
         let earlier_zxid = earlier.leader().and_then(|leader| leader.reported()?.zxid);
         let relay = self.members.iter().find_map(|member| member.relayed_by);
@@ -401,9 +412,9 @@ impl Survey {
     }
 }
 
-/// An address may have been reused, or guessed wrongly. The given member defines which ensemble is
-/// meant, unless that member does not serve: then the given member may be the one with foreign
-/// data.
+/// Replaces the reports of another ensemble's serving members by errors. An address may have been
+/// reused, or guessed wrongly. The given member defines which ensemble is meant, unless that member
+/// does not serve: then the given member may be the one with foreign data.
 fn reject_other_ensembles(responses: &mut Responses, given: &[Address]) {
     let identity = |report: &Result<Report, NoReport>| match report {
         Ok(report) if report.is_in_quorum() => report.member.ensemble,
@@ -420,6 +431,8 @@ fn reject_other_ensembles(responses: &mut Responses, given: &[Address]) {
     }
 }
 
+/// Builds the row of member `id` from the response at the member's address. If that address gave no
+/// fitting report, a report with this id from any other address is used.
 fn find_member(id: ServerId, directory: &Directory, responses: &Responses) -> Member {
     let location = directory.locate(id);
     let may_be_elsewhere = location.as_ref().is_some_and(|at| at.may_be_elsewhere);
@@ -526,7 +539,8 @@ fn check_sender(
     }
 }
 
-/// A member that serves has all transactions of earlier epochs, whatever zxid it shows.
+/// Returns how many transactions a member at `own` is behind the leader. A member that serves has
+/// all transactions of earlier epochs, whatever zxid it shows.
 fn lag(leader: Zxid, own: Zxid) -> u64 {
     if own >= leader {
         0
@@ -537,6 +551,8 @@ fn lag(leader: Zxid, own: Zxid) -> u64 {
     }
 }
 
+/// Returns the requests per second between two reports, without the survey's `own_requests`. `None`
+/// if the process has restarted, or the counter has gone back.
 fn rate(before: &Report, now: &Report, own_requests: u64) -> Option<f64> {
     let requests = now.requests?.checked_sub(before.requests?)?;
     let requests = requests.saturating_sub(own_requests);

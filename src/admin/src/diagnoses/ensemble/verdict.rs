@@ -13,15 +13,15 @@ use crate::report::{Alarm, ReportedRole, ServerState};
 
 /// A write to the log that takes this long is a stall, which the member's clients notice.
 const LOG_WAIT_MAX: Duration = Duration::from_secs(2);
-/// Several times what the most distant zones cost, and more than a busy machine keeps up for
-/// seconds.
+/// The mean latency from which writes count as slow. That is several times what the most distant
+/// zones cost, and more than a busy machine keeps up for seconds.
 const SLOW_WRITE_US: u64 = 1_000_000;
-/// A write waits for two fsyncs at most, so a much quicker disk cannot be what makes the write
-/// slow.
+/// The mean fsync latency from which a disk counts as slow. A write waits for two fsyncs at most,
+/// so a much quicker disk cannot be what makes the write slow.
 const SLOW_FSYNC_US: u64 = SLOW_WRITE_US / 4;
 
 base::named_enum! {
-    /// From the best to the worst.
+    /// The health of an ensemble, ordered from the best to the worst.
     pub enum Health {
         /// Every member serves, keeps up with the leader, and has neither a stalled disk nor a
         /// critical alarm. No voter's restart is known to fail, and the session keys are
@@ -43,6 +43,8 @@ pub struct Verdict {
 }
 
 impl Survey {
+    /// Judges the ensemble's health. A known risk of a restart, or of the session keys, makes the
+    /// ensemble degraded at best.
     pub fn verdict(&self) -> Verdict {
         let mut verdict = self.judge_present();
         let risks = [self.restarts().risk(), self.session_key_risk()];
@@ -169,6 +171,9 @@ impl Survey {
         )
     }
 
+    /// Judges whether a quorum serves under a leader, and whether that quorum survives one more
+    /// failure. If a member serves while voters are out of reach, those voters may complete the
+    /// quorum, so the ensemble counts as degraded, and not as unavailable.
     fn judge_quorum(&self, membership: &Membership) -> (Health, String) {
         let quorum = Quorum::new(membership);
         let serves = |id: ServerId| self.serves(id);
@@ -263,7 +268,8 @@ impl Member {
     }
 }
 
-/// The latest mean, if all have reached the threshold. A failover or a single stall is over sooner.
+/// Returns the latest mean latency, if each of the last `INTERVALS` means has reached the
+/// threshold. A failover or a single stall is over sooner.
 fn sustained(means_us: &[u64], threshold_us: u64) -> Option<u64> {
     let means_us = means_us.get(..INTERVALS)?;
     means_us
@@ -272,7 +278,7 @@ fn sustained(means_us: &[u64], threshold_us: u64) -> Option<u64> {
         .then(|| means_us[0])
 }
 
-/// `0.4 ms`, `25 ms`, `1.3 s`.
+/// Formats a latency, as in `0.4 ms`, `25 ms` or `1.3 s`.
 pub fn latency(us: u64) -> String {
     match us {
         0..10_000 => format!("{:.1} ms", us as f64 / 1e3),
@@ -281,7 +287,8 @@ pub fn latency(us: u64) -> String {
     }
 }
 
-/// This alarm stays after the ensemble has recovered, and so does not change the health.
+/// Whether this is the alarm that data may have been lost. That alarm stays after the ensemble has
+/// recovered, and so does not change the health.
 fn is_about_the_past(alarm: &Alarm) -> bool {
     alarm.name == AlarmKind::DataMayBeLost.name()
 }

@@ -24,7 +24,7 @@ use crate::diagnoses::query::{Inquiry, NoResponse, Period, Query};
 use crate::status::Status;
 
 pub const SESSIONS_MAX: usize = 50;
-/// The latest entries of each session, and of the server itself.
+/// How many of the latest entries a response has for each session, and for the server itself.
 const SESSION_ENTRIES_MAX: usize = 32;
 const SERVER_ENTRIES_MAX: usize = 4096;
 
@@ -65,6 +65,8 @@ fn keep_best(matches: &mut Vec<Match>) {
     matches.retain(|one| seen.len() < SESSIONS_MAX && seen.insert(one.session));
 }
 
+/// Searches this member's client log for the sessions that `who` names: a session id, an address or
+/// a user. An empty `who` finds the expired sessions. Returns the best matches first.
 pub(crate) fn find(status: &Status, who: &str, period: Period) -> Vec<Match> {
     let id = SessionId::parse(who).filter(|id| *id != SessionId::NONE);
     let ids = Vec::from_iter(id);

@@ -34,9 +34,9 @@ pub struct SessionReport {
     #[serde(rename = "ended_unix_ms")]
     pub ended_at: Option<WallTime>,
     pub history: Vec<HistoryLine>,
-    /// The handbook lists the causes.
+    /// The name of the cause. The handbook lists these names.
     pub cause: &'static str,
-    /// One sentence.
+    /// One sentence that explains the cause.
     pub verdict: String,
 }
 

@@ -31,6 +31,7 @@ pub(super) struct Facts<'a> {
 /// The name of a cause, and the sentence.
 type Verdict = (&'static str, String);
 
+/// Returns the probable cause of the session's end, or says that the session is alive.
 pub(super) fn verdict(facts: &Facts<'_>) -> Verdict {
     if facts.state == SessionState::Expired
         && !facts.is_killed
@@ -76,6 +77,8 @@ fn overdue(facts: &Facts<'_>) -> Option<Duration> {
     is_overdue.then_some(silence)
 }
 
+/// Explains an expiry by the session's last connection: by a restart of the member, by an outage,
+/// or by how the connection ended. `None` if the entries do not tell.
 fn of_expiry(facts: &Facts<'_>) -> Option<Verdict> {
     let last = facts.last?;
     let outlived = facts.ended_at - last.record.time;
@@ -90,7 +93,8 @@ fn of_expiry(facts: &Facts<'_>) -> Option<Verdict> {
     of_outage(facts, last, connection).or_else(|| of_connection(facts, last, connection))
 }
 
-/// A server that stops records no end for its connections.
+/// Blames the member of the last connection, if that member has started since the connection's last
+/// entry. A server that stops records no end for its connections.
 fn of_restart(facts: &Facts<'_>, last: &Evidence) -> Option<Verdict> {
     let is_start =
         |one: &&&Evidence| one.server == last.server && one.record.event == ClientEvent::Started;
@@ -103,8 +107,8 @@ fn of_restart(facts: &Facts<'_>, last: &Evidence) -> Option<Verdict> {
     (start.record.time > last.record.time).then_some(("member_stopped", text))
 }
 
-/// An outage is to blame if the connection was lost in the outage, and late enough for a client to
-/// give up.
+/// Blames an outage of the ensemble, such as a pause or an election. An outage is to blame if the
+/// connection was lost in the outage, and late enough for a client to give up.
 fn of_outage(facts: &Facts<'_>, last: &Evidence, connection: ConnectionRecord) -> Option<Verdict> {
     use ConnectionState::{Closed, NoQuorum, Reset};
     let lost_at = last.record.time.min(facts.ended_at);
@@ -141,6 +145,7 @@ fn of_outage(facts: &Facts<'_>, last: &Evidence, connection: ConnectionRecord) -
     Some((cause, text))
 }
 
+/// Derives the cause of an expiry from the state in which the last connection ended.
 fn of_connection(
     facts: &Facts<'_>,
     last: &Evidence,

@@ -94,6 +94,9 @@ impl Viewer {
     }
 }
 
+/// Returns the identities that the `Authorization` header `given` proves. The scheme `x509` uses
+/// the client's certificate, `ip` uses the client's address, and any other scheme uses the
+/// credential in the header.
 fn identities(status: &Status, request: &HttpRequest, given: &str) -> Result<Vec<Id>, Denied> {
     let providers = &status.context.rules.providers;
 

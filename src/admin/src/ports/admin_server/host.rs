@@ -44,6 +44,8 @@ impl Hosts {
         request.is_secure || self.has(request.head.header("host").unwrap_or_default())
     }
 
+    /// Whether the value of a `Host` header is safe: an IP address, a name without a dot or with a
+    /// private suffix, or one of this server's names.
     fn has(&self, host: &str) -> bool {
         let name = match host.rsplit_once(':') {
             Some((name, port)) if port.bytes().all(|b| b.is_ascii_digit()) => name,

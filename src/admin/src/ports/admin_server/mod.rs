@@ -125,6 +125,8 @@ impl AdminServer {
         }
     }
 
+    /// Dispatches a request to the probes, the dashboard or a command. Only the probes skip the
+    /// check of the `Host` header.
     async fn route(&self, request: &HttpRequest, body: &mut Body<'_>) -> Response {
         let head = &request.head;
         match &*head.path {
@@ -175,6 +177,8 @@ impl AdminServer {
         Response::new(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{why}\n"))
     }
 
+    /// Runs the command of this name, after checking that the server serves if the command needs
+    /// that, that the user has the command's right, and that the HTTP method fits.
     async fn command(&self, name: &str, request: &HttpRequest, body: &mut Body<'_>) -> Response {
         let is_post = match request.head.method {
             Method::GET | Method::HEAD => false,
@@ -270,6 +274,8 @@ impl AdminServer {
         checked.map_or(refused, |result| result.map_err(Denied::Forbidden))
     }
 
+    /// Runs the `snapshot` command, which sends the snapshot unless `streaming` is false. A
+    /// download is authorized again after the file is written.
     async fn snapshot(&self, command: &Command, request: &HttpRequest) -> Response {
         let metrics = &self.status.context.stats.metrics;
         let bare_response = |status| bare(status, command.name(), None);
@@ -339,6 +345,7 @@ impl AdminServer {
         }
     }
 
+    /// Runs the `restore` command, which replaces the tree with the snapshot in the request's body.
     async fn restore(
         &self,
         command: &Command,

@@ -26,7 +26,7 @@ pub(super) async fn shed(
     }))
 }
 
-/// Like Java, also takes a number in quotes.
+/// Parses the body `{"percentage": N}`. Like Java, also takes a number in quotes.
 fn percentage(body: &str) -> Result<i64, &'static str> {
     if !body.contains("\"percentage\"") {
         return Err("Missing required field: percentage");

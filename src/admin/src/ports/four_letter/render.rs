@@ -115,8 +115,8 @@ pub(super) fn reply(
     }
 }
 
-/// A command of its own, because scripts search the response to `srvr` for words that an alarm may
-/// contain.
+/// Writes the response to `alrm`. The alarms have a command of their own, because scripts search
+/// the response to `srvr` for words that an alarm may contain.
 fn write_alarms(status: &Status, out: &mut String) -> fmt::Result {
     if let Some(why) = status.outage() {
         writeln!(out, "Not serving: {why}")?;
@@ -134,6 +134,7 @@ fn write_environment(out: &mut String) -> fmt::Result {
     Ok(())
 }
 
+/// Writes the response to `srvr`, or with `has_clients` to `stat`.
 fn write_server(
     status: &Status,
     role: Option<ReportedRole>,
@@ -286,6 +287,7 @@ pub(super) fn write_ensemble(
     write!(out, "membership: \n{members}")
 }
 
+/// Writes the response to `dump`: the sessions, their ephemerals, and the connections by expiry.
 fn dump(status: &Status, out: &mut String) -> fmt::Result {
     out.write_str("SessionTracker dump:\n")?;
     let [global, local] = listings::expiring_sessions(&status.context);
@@ -325,6 +327,7 @@ fn dump(status: &Status, out: &mut String) -> fmt::Result {
     sets("Connections", buckets, show, out)
 }
 
+/// Writes items under the time at which they expire, in Java's format.
 pub(super) fn sets<T, S: Display>(
     title: &str,
     buckets: Buckets<T>,

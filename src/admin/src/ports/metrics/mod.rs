@@ -159,7 +159,8 @@ fn expose_own(
     }
 }
 
-/// Every kind has a sample, so that a rule can tell "no alarm" from "no data".
+/// Exposes which alarms are raised. Every kind has a sample, so that a rule can tell "no alarm"
+/// from "no data".
 fn expose_alarms(alarms: &Alarms, out: &mut Exposition) {
     let name = "ferrokeeper_alarm";
     out.family(name, Kind::Gauge);

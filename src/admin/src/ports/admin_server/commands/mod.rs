@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::status::Status;
 
-/// May block: some commands take locks, and some stat many files.
+/// Builds the response of a command. May block: some commands take locks, and some stat many files.
 pub(crate) type Reply = fn(&Status) -> Value;
 
 /// How a command is executed.
@@ -79,7 +79,7 @@ const fn serving(names: &'static [&'static str], action: Action) -> Command {
 /// matches Java's.
 static CHILDREN: Command = serving(&["children"], Action::Children);
 
-/// Sorted by primary name, as on the index page.
+/// Java's commands, sorted by primary name, as on the index page.
 pub(crate) const COMMANDS: &[Command] = &[
     command(&["configuration", "conf", "config"], replies::configuration),
     command(

@@ -287,7 +287,8 @@ pub(super) fn watches_by_path(status: &Status) -> Value {
     Value::from_iter([("path_to_session_ids", grouped(groups, WATCHES_MAX))])
 }
 
-/// Java's AdminServer shows session ids in decimal, also as keys.
+/// Converts the heading of a group to a plain number. Java's AdminServer shows session ids in
+/// decimal, also as keys.
 fn in_decimal<T>((session, items): (SessionId, T)) -> (i64, T) {
     (session.0, items)
 }

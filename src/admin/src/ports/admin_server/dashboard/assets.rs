@@ -14,11 +14,13 @@ const PAGE: &str = concat!(
     "</style>\n",
     include_str!("page/page.html"),
 );
-/// The page loads no external resources, contacts no other server and cannot be framed.
+/// The Content-Security-Policy: the page loads no external resources, contacts no other server and
+/// cannot be framed.
 const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 'self'; connect-src 'self'; \
                       img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// Returns `None` if `path` is neither the page nor a module.
+/// Serves the dashboard's page or one of the page's modules. Returns `None` if `path` is neither
+/// the page nor a module.
 pub(super) fn get(path: &str) -> Option<Response> {
     match path {
         "/" | "/dashboard" => Some(page("dashboard/main.js")),
@@ -27,7 +29,8 @@ pub(super) fn get(path: &str) -> Option<Response> {
     }
 }
 
-/// The URL of the entry point is relative, so that the page also works below a proxy's prefix.
+/// Builds the HTML page, which loads the script `entry_point`. The URL of the entry point is
+/// relative, so that the page also works below a proxy's prefix.
 fn page(entry_point: &str) -> Response {
     let html = format!("{PAGE}<script type=\"module\" src=\"{entry_point}\"></script>\n");
     Response::new(StatusCode::OK, HTML, html)

@@ -25,7 +25,8 @@ use crate::status::Status;
 use crate::status::self_check::PAUSE_FOR_MEMBERS;
 
 const EVERY: Duration = Duration::from_secs(3);
-/// After a longer pause between polls, a member that is down again may have been up in between.
+/// The longest pause between two polls across which a failure counts as the same one. After a
+/// longer pause, a member that is down again may have been up in between.
 const CONTINUITY: Duration = Duration::from_mins(2);
 
 /// A member that is up.
@@ -66,6 +67,8 @@ pub(super) struct Poll {
 pub(super) struct Poller(Mutex<Option<(Instant, Poll)>>);
 
 impl Poller {
+    /// Polls the other members in parallel, and surveys all members. Returns the previous poll if
+    /// that is younger than [`EVERY`].
     pub(crate) async fn poll_members(&self, status: &Arc<Status>, viewer: IpAddr) -> Poll {
         let mut poll = Poll::default();
         let Some(own) = &status.member else {
@@ -161,8 +164,9 @@ impl Poll {
     }
 }
 
-/// A Java member whose client port is unknown or closed is up, and tells no more. The member is
-/// taken to serve while this server does.
+/// Makes up a report for a member that is connected, but sends none. A Java member whose client
+/// port is unknown or closed is up, and tells no more. The member is taken to serve while this
+/// server does.
 fn presumed_report(view: &MemberView, own: &Report) -> Report {
     let serves = own.is_in_quorum() && view.mode != Some(Mode::Joining);
     Report {

@@ -38,10 +38,10 @@ use crate::report::ReportedRole;
 use crate::status::Status;
 
 const DATA_BYTES_MAX: usize = 64 << 10;
-/// A longer ACL is shown truncated. An ACL can be megabytes long.
+/// The size at which a displayed ACL is truncated. An ACL can be megabytes long.
 const ACL_BYTES_MAX: usize = 64 << 10;
 const TXNS_MAX: i64 = 100;
-/// Longer paths are truncated. A path can be as long as a request.
+/// The length at which a displayed path is truncated. A path can be as long as a request.
 const PATH_BYTES_MAX: usize = 4 << 10;
 const HOT_PATHS_MAX: usize = 50;
 const SLOW_WINDOW: Duration = Duration::from_hours(1);
@@ -83,7 +83,8 @@ impl Dashboard {
         dashboard
     }
 
-    /// Returns `None` if the request is not for the dashboard.
+    /// Serves the page, or renders a view in the pool that fits the view's cost. Returns `None` if
+    /// the request is not for the dashboard.
     pub(crate) async fn respond(self: &Arc<Self>, request: &HttpRequest) -> Option<Response> {
         if !request.head.is_get() {
             return None;
@@ -135,6 +136,8 @@ impl Dashboard {
         Some(shown.unwrap_or_else(|_| Response::of_status(StatusCode::INTERNAL_SERVER_ERROR)))
     }
 
+    /// Builds the JSON of one view. The views that query all members need the right to operate the
+    /// server. Without that right, events and sessions show only this server's public part.
     fn render(
         &self,
         view: View,
@@ -178,7 +181,7 @@ impl Dashboard {
         Ok(inquiry.finish(found))
     }
 
-    /// Also serves the AdminServer's `children` command.
+    /// Lists one page of a znode's children. Also serves the AdminServer's `children` command.
     pub(crate) async fn children(&self, request: &HttpRequest) -> Result<Value, auth::Denied> {
         let asked = ViewRequest::new(&self.status, request)?;
         let listed = children::children(asked).await;
@@ -277,6 +280,8 @@ fn own_events(status: &Status) -> Value {
     })
 }
 
+/// Shows one znode's stat, ACL and data, if the viewer may read the znode. The hashes of passwords
+/// are left out.
 fn node(asked: &ViewRequest) -> Value {
     let wanted = asked.argument("path");
     let tree = asked.status.context.tree.read();

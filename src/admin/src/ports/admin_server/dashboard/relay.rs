@@ -67,6 +67,8 @@ pub(super) fn ask_all<'a>(
     members.iter().zip(responses).collect()
 }
 
+/// Puts the viewer's query to one member: directly if that is this server, and otherwise on the
+/// election port.
 async fn ask(
     status: Arc<Status>,
     member: Member,
