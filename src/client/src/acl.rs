@@ -23,8 +23,8 @@ pub fn text(Acl { perms, id }: &Acl<'_>) -> String {
     .join(":")
 }
 
-/// The id may contain colons. A malformed entry and unknown permissions are reported and skipped,
-/// as in zkCli.sh.
+/// Parses one entry of the form `scheme:id:permissions`. The id may contain colons. A malformed
+/// entry and unknown permissions are reported and skipped, as in zkCli.sh.
 pub fn parse(text: &str, mut complain: impl FnMut(String)) -> Option<Acl<'static>> {
     let (scheme, rest) = text.split_once(':').unwrap_or_default();
     let Some((id, letters)) = rest.rsplit_once(':') else {

@@ -137,7 +137,7 @@ impl Client {
         response.wait_at(given)
     }
 
-    /// The chroot does not apply to the config znode.
+    /// Reads `/zookeeper/config`. The chroot does not apply to the config znode.
     pub fn get_config(&self, watch: Watch) -> Call<(Option<Vec<u8>>, Stat)> {
         let response = self.read(OpCode::GET_DATA, CONFIG.into(), watch, data_and_stat);
         response.wait_at(CONFIG)
@@ -318,8 +318,8 @@ impl Client {
         Ok(record(&self.admin(command, &jute::to_vec(request)?)?)?)
     }
 
-    /// Does not wait for the response. If the server rejects the credentials, the client ends in
-    /// `ClientState::AuthFailed`.
+    /// Adds credentials to the session. Does not wait for the response. If the server rejects the
+    /// credentials, the client ends in `ClientState::AuthFailed`.
     pub fn add_auth(&self, scheme: &str, auth: &[u8]) {
         let request = AuthPacket {
             kind: 0,
@@ -338,7 +338,8 @@ fn validate(path: &str) -> Call<()> {
     path::validate(path).map_err(CallError::Path)
 }
 
-/// Java's client rejects an empty ACL without contacting the server, and the error has no path.
+/// Fails for an empty ACL. Java's client rejects an empty ACL without contacting the server, and
+/// the error has no path.
 fn check_not_empty(acl: &[Acl<'_>]) -> Call<()> {
     match acl {
         [] => Err(CallError::Server(ErrorCode::INVALID_ACL, None)),

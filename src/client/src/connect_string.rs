@@ -56,7 +56,7 @@ impl ConnectString {
         }
     }
 
-    /// Blocks on a DNS lookup for `dns-srv://`.
+    /// Parses a connect string. Blocks on a DNS lookup for `dns-srv://`.
     pub fn parse(text: &str) -> Result<ConnectString, ParseError> {
         Self::parse_with(text, srv::look_up)
     }
@@ -97,7 +97,7 @@ impl ConnectString {
     }
 }
 
-/// `host`, `host:port`, `[v6]`, `[v6]:port`, or a bare IPv6 address.
+/// Parses one server: `host`, `host:port`, `[v6]`, `[v6]:port`, or a bare IPv6 address.
 fn server(text: &str) -> Result<(String, u16), ParseError> {
     let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((host, rest)) => (host, rest.trim_prefix(':')),

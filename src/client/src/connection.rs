@@ -62,13 +62,15 @@ pub(super) struct Connection {
     input: BytesMut,
     /// When bytes were last received.
     last_received: Instant,
-    /// Shorter than the session timeout, to leave time to fail over to another server.
+    /// How long the server may be silent. Shorter than the session timeout, to leave time to fail
+    /// over to another server.
     read_timeout: Duration,
 }
 
 impl Connection {
-    /// Tries all addresses of a host within `limit`, starting with `first` if it is among them.
-    /// `last` is the address of the previous connection, and is updated on success.
+    /// Connects to a server, and performs the session handshake. Tries all addresses of a host
+    /// within `limit`, starting with `first` if it is among them. `last` is the address of the
+    /// previous connection, and is updated on success.
     pub(super) async fn dial(
         (host, port): &(String, u16),
         limit: Duration,
@@ -155,7 +157,8 @@ impl Connection {
         self.write(&[&header, body].concat()).await
     }
 
-    /// Keeps reading while the send buffer is full, to detect whether the server is alive.
+    /// Writes one frame. Keeps reading while the send buffer is full, to detect whether the server
+    /// is alive.
     async fn write(&mut self, packet: &[u8]) -> io::Result<()> {
         let mut out = BytesMut::new();
         self.codec.encode(packet, &mut out)?;
@@ -207,9 +210,9 @@ pub(super) async fn read_write_address(
     try_each(addresses.collect(), limit, None, &mut None, ask).await
 }
 
-/// Gives each address an equal share of `limit`, because one may drop packets, or accept
-/// connections without serving. Addresses keep the resolver's order, except that `first` is tried
-/// first and the one just lost is tried last.
+/// Dials the addresses in turn, and returns the first success. Gives each address an equal share of
+/// `limit`, because one may drop packets, or accept connections without serving. Addresses keep the
+/// resolver's order, except that `first` is tried first and the one just lost is tried last.
 async fn try_each<T, F: Future<Output = io::Result<T>>>(
     mut addresses: Vec<SocketAddr>,
     limit: Duration,

@@ -14,15 +14,16 @@ use tokio::time::timeout;
 
 use crate::CLOSE_LIMIT;
 
-/// Each connected session holds a receiver until the session is closed.
+/// Whether a signal has arrived. Each connected session holds a receiver until the session is
+/// closed.
 static IS_INTERRUPTED: LazyLock<watch::Sender<bool>> = LazyLock::new(|| watch::Sender::new(false));
 
 pub(crate) fn subscribe() -> watch::Receiver<bool> {
     IS_INTERRUPTED.subscribe()
 }
 
-/// Call once, before the first session. A signal that the parent process has set to be ignored
-/// stays ignored.
+/// Makes these signals close all sessions, and then end the process. Call once, before the first
+/// session. A signal that the parent process has set to be ignored stays ignored.
 pub fn close_sessions_at(signals: &[Signal]) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -66,7 +66,7 @@ pub struct WatchedEvent {
 }
 
 base::named_enum! {
-    /// Displayed with Java's names.
+    /// The state of the client's session, displayed with Java's names.
     pub enum ClientState {
         Connecting = "CONNECTING",
         Connected = "CONNECTED",

@@ -104,7 +104,7 @@ pub struct WriteError {
 }
 
 impl Client {
-    /// The stat may have a mark instead of an owner: see [`SHOW_KIND`].
+    /// Sends a getACL. The stat may have a mark instead of an owner: see [`SHOW_KIND`].
     pub fn begin_get_acl(&self, path: &str) -> Response<(Vec<Acl<'static>>, Stat)> {
         let path = self.prepend_chroot(path).into();
         let request = (GetAclRequest { path }, SHOW_KIND);
@@ -129,7 +129,7 @@ impl Client {
         self.send(write.op, write.body, None, decode)
     }
 
-    /// The response is the operation that failed, if any.
+    /// Sends the writes as one multi. The response is the operation that failed, if any.
     pub(super) fn begin_multi(&self, writes: Vec<Write>) -> Response<Option<WriteError>> {
         self.send(OpCode::MULTI, encode_multi(writes), None, first_error)
     }
@@ -182,8 +182,8 @@ fn encode_multi(writes: Vec<Write>) -> Encoded {
     Ok(body)
 }
 
-/// The response to a failed multi has only error entries, and those before the failed operation
-/// have the code OK.
+/// Finds the operation that made a multi fail, if any. The response to a failed multi has only
+/// error entries, and those before the failed operation have the code OK.
 fn first_error(mut response: &[u8]) -> Result<Option<WriteError>, jute::Error> {
     let mut index = 0;
     loop {

@@ -66,6 +66,7 @@ pub(crate) fn unreachable_voters(list: &str) -> Vec<(ServerId, io::Error)> {
     named.voters().filter_map(failure).collect()
 }
 
+/// Guesses which of the leader's settings forbids a change that is valid in itself.
 fn refused_by_settings(current: &Membership, next: &Membership) -> &'static str {
     if next.voters().count() < 2 {
         "a single voter needs standaloneEnabled=false on all members"

@@ -85,8 +85,8 @@ enum LoginError {
     Kerberos(#[from] kerberos::Error),
 }
 
-/// A JAAS file without a `Client` section is not an error: scripts often pass the same `JVMFLAGS`
-/// to server and client.
+/// Derives the SASL login from the properties and the JAAS file that they name. A JAAS file without
+/// a `Client` section is not an error: scripts often pass the same `JVMFLAGS` to server and client.
 pub fn settings(properties: &Properties) -> Result<ClientSaslSettings, JaasFileError> {
     let named = properties.get("sasl.clientconfig");
     let path = match properties.get(FILE).filter(|path| !path.is_empty()) {
@@ -145,8 +145,8 @@ fn kerberos_login(source: Source, properties: &Properties) -> Result<KerberosLog
     })
 }
 
-/// Call before the process starts a thread, because the GSSAPI library is configured through the
-/// environment.
+/// Makes Kerberos use the file of `java.security.krb5.conf`, if that property is set. Call before
+/// the process starts a thread, because the GSSAPI library is configured through the environment.
 pub fn select_krb5_conf(properties: &Properties) -> Result<(), kerberos::Error> {
     let conf = properties.get(KRB5_CONF).map(Path::new);
     conf.map_or(Ok(()), kerberos::select_config)
@@ -208,7 +208,8 @@ async fn authenticate_by_ticket(
     }
 }
 
-/// The GSSAPI library waits for the KDC, and the session's time limits must still apply.
+/// Runs `work` on a blocking thread. The GSSAPI library waits for the KDC, and the session's time
+/// limits must still apply.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
     Ok(tokio::task::spawn_blocking(work).await?)
 }

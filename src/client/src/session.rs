@@ -193,7 +193,7 @@ impl Session {
         self.emit(state, EventType::NONE, None, Zxid::NONE);
     }
 
-    /// `path` includes the chroot.
+    /// Passes an event to the listener. `path` includes the chroot, which this function strips.
     fn emit(&self, state: KeeperState, kind: EventType, path: Option<&str>, zxid: Zxid) {
         let path = path.map(|path| {
             self.options
@@ -269,6 +269,9 @@ impl Session {
         None
     }
 
+    /// Serves the session on one connection: authenticates, resends credentials and watches, and
+    /// then sends requests and pings, and handles responses. Returns only with the reason why the
+    /// connection has ended. After a signal, closes the session and never returns.
     async fn serve(&mut self, connection: &mut Connection, handshake: Handshake) -> Result<!, End> {
         let mut interrupted = interrupt::subscribe();
         // The signal may have come during the handshake.
@@ -354,8 +357,8 @@ impl Session {
         }
     }
 
-    /// SASL goes first, because the server authorizes all later requests against the resulting
-    /// identity.
+    /// Runs the SASL exchange, if a login is configured. SASL goes first, because the server
+    /// authorizes all later requests against the resulting identity.
     async fn authenticate(&mut self, connection: &mut Connection) -> Result<(), End> {
         let Some(login) = &self.options.login else {
             return Ok(());
@@ -417,6 +420,8 @@ impl Session {
         sent
     }
 
+    /// Handles one frame from the server. A response with an ordinary xid must belong to the oldest
+    /// outstanding request. Otherwise the connection counts as lost.
     fn handle_frame(&mut self, frame: &[u8]) -> Result<(), End> {
         let mut body = frame;
         let header: ReplyHeader = jute::read(&mut body)?;
@@ -462,6 +467,8 @@ impl Session {
         Ok(())
     }
 
+    /// Updates the watches that a request registers or removes, and passes the result to the
+    /// caller.
     fn complete(&self, request: QueuedRequest, mut result: Result<Vec<u8>, ErrorCode>) {
         if let Some(registration) = request.watch {
             let code = result.as_ref().err().copied().unwrap_or(ErrorCode::OK);

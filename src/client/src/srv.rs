@@ -4,7 +4,8 @@
 
 const SRV: u16 = 33;
 const HEADER_BYTES: usize = 12;
-/// A name has at most 127 labels, and each may be reached through a compression pointer.
+/// The limit on the steps for reading one name, which ends a loop of pointers. A name has at most
+/// 127 labels, and each may be reached through a compression pointer.
 const STEPS_MAX: usize = 256;
 
 /// Returns at least one host and port, or what has failed. Blocks.

@@ -25,8 +25,8 @@ pub(crate) const SESSION_ERRORS: [ErrorCode; 3] = [
 ];
 
 impl Client {
-    /// Looks for the nearest existing ancestor from below, because creating one that exists may
-    /// fail for lack of rights.
+    /// Creates the missing ancestors of `path`, empty and with an open ACL. Looks for the nearest
+    /// existing ancestor from below, because creating one that exists may fail for lack of rights.
     pub fn create_parents(&self, path: &str) -> Call<()> {
         let kind = CreateKind::default();
         let create = |end: usize| match self.create(&path[..end], Some(&[]), &acl::open(), kind) {
@@ -150,7 +150,8 @@ impl Client {
         Ok(())
     }
 
-    /// Returns the number of znodes deleted, or `None` if one request cannot do that.
+    /// Deletes a subtree with one request. Returns the number of znodes deleted, or `None` if one
+    /// request cannot do that.
     fn delete_tree(&self, path: &str) -> Call<Option<usize>> {
         // Recursive removal is limited in size, and so has no flag. It comes with the recursive
         // listing.
@@ -191,6 +192,7 @@ impl Client {
         Ok(listed.map(|paths| paths.iter().map(|path| self.strip_chroot(path)).collect()))
     }
 
+    /// Whether the server announces this extension of ClickHouse Keeper.
     fn has(&self, flag: Flag) -> bool {
         let flags = self.read(
             OpCode::GET_DATA,
@@ -211,6 +213,7 @@ fn by_parent(paths: Vec<String>) -> HashMap<String, Vec<String>> {
     children
 }
 
+/// Turns the errors after which the caller falls back to single znodes into `None`.
 fn if_possible<T>(result: Call<T>) -> Call<Option<T>> {
     match result.as_ref().map_err(CallError::code) {
         Err(ErrorCode::NO_AUTH | ErrorCode::NOT_EMPTY) => Ok(None),

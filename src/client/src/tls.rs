@@ -46,7 +46,8 @@ pub enum TlsSettingsError {
 }
 
 impl ClientTls {
-    /// `None` unless `client.secure` is set.
+    /// Builds the TLS configuration from a Java client's properties. `None` unless `client.secure`
+    /// is set.
     pub fn new(properties: &Properties) -> Result<Option<Arc<ClientTls>>, TlsSettingsError> {
         let get = |name: &str| properties.get(name).map(String::as_str);
         if !is_on(properties, "client.secure", false) {
@@ -146,6 +147,8 @@ impl ClientTls {
         Ok(stream)
     }
 
+    /// Checks that the server's certificate names the host or the host's address, unless hostname
+    /// verification is off.
     fn check_host(
         &self,
         chain: Option<&[CertificateDer<'_>]>,
@@ -165,6 +168,8 @@ impl ClientTls {
     }
 }
 
+/// Reads the properties of the store with the prefix `key`. Without a type, the file's extension
+/// decides the format. `None` if no location is set.
 fn store(key: &'static str, properties: &Properties) -> Result<Option<TlsStore>, TlsSettingsError> {
     let get = |suffix: &str| properties.get(&format!("{key}.{suffix}"));
     let Some(location) = get("location").filter(|location| !location.is_empty()) else {

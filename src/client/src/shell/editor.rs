@@ -34,7 +34,7 @@ pub(super) fn is_wanted() -> bool {
     std::io::stdin().is_terminal() && std::io::stdout().is_terminal()
 }
 
-/// Fails if the terminal cannot be used.
+/// Reads and executes commands until the user quits. Fails if the terminal cannot be used.
 pub(super) fn run(shell: &mut Shell) -> rustyline::Result<()> {
     let config = Config::builder()
         .auto_add_history(false)
@@ -142,7 +142,7 @@ impl EditLine {
     }
 }
 
-/// Green if there is a session, otherwise yellow.
+/// Colours the prompt: green if there is a session, and otherwise yellow.
 fn coloured_prompt(prompt: &str) -> String {
     let colour = if prompt.contains("(CONNECTED") {
         GREEN
@@ -168,7 +168,8 @@ impl Highlighter for Completions {
         Cow::Owned(coloured_prompt(prompt))
     }
 
-    /// Called whenever the line changes or the cursor moves.
+    /// Records the line and the cursor, so that an event can redraw them. `rustyline` calls this
+    /// whenever the line changes or the cursor moves.
     fn highlight_char(&self, line: &str, position: usize, _: CmdKind) -> bool {
         if let Some(edited) = &mut *self.edited.lock() {
             line.clone_into(&mut edited.line);
@@ -227,6 +228,7 @@ fn whole(begun: &str, words: impl Iterator<Item = String>) -> Vec<Pair> {
 }
 
 impl Completions {
+    /// Completes a path with the names of the parent's children. `None` without a connection.
     fn paths(&self, word: &str) -> Option<Vec<Pair>> {
         // A key press must not wait for a server.
         let is_connected = |state| {

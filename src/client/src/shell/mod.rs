@@ -33,7 +33,8 @@ const NOT_FOUND: u8 = 127;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long to wait for a connection before the first prompt, which shows the connection state.
 const FIRST_PROMPT: Duration = Duration::from_secs(1);
-/// Above any `jute.maxbuffer` used in practice.
+/// The limit on data read from a file or from stdin, which is above any `jute.maxbuffer` used in
+/// practice.
 const DATA_BYTES_MAX: u64 = 128 << 20;
 
 /// The shell's built-in commands, with their argument syntax.
@@ -307,7 +308,8 @@ impl Shell {
         complain(&json!({ "error": error }).to_string());
     }
 
-    /// `Ok(None)` leaves the exit code as an earlier or nested command set it.
+    /// Executes one command, built-in or not, and returns the result as JSON. `Ok(None)` leaves the
+    /// exit code as an earlier or nested command set it.
     fn process(&mut self, words: &[String]) -> Result<Option<Value>, Failed> {
         let Some((name, rest)) = words.split_first() else {
             usage(&self.printer);

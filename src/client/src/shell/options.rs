@@ -35,7 +35,8 @@ impl Parsed {
     }
 }
 
-/// `tokens` are the words after the command's name.
+/// Splits a command's words into options and arguments. `tokens` are the words after the command's
+/// name.
 pub(crate) fn parse(specs: Specs, tokens: &[String]) -> Result<Parsed, String> {
     let mut parsed = Parsed::default();
     let mut tokens = tokens.iter();

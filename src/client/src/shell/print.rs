@@ -28,7 +28,7 @@ pub fn stat_lines(stat: &Stat) -> String {
     )
 }
 
-/// Ids are strings, because JavaScript numbers would lose precision.
+/// Formats a stat as JSON. Ids are strings, because JavaScript numbers would lose precision.
 pub fn stat_json(stat: &Stat) -> Value {
     json!({
         "czxid": stat.czxid.to_string(),
@@ -65,7 +65,7 @@ pub fn event_json(event: &WatchedEvent) -> Value {
     })
 }
 
-/// Java writes `NODE_CREATED` as `NodeCreated`.
+/// Converts the name of a constant to Java's spelling. Java writes `NODE_CREATED` as `NodeCreated`.
 pub fn java_name(name: Option<&str>) -> String {
     let words = name.unwrap_or("UNKNOWN").split('_');
     let capitalised = |word: &str| word[..1].to_owned() + &word[1..].to_lowercase();

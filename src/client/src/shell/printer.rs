@@ -33,7 +33,8 @@ pub(crate) struct Printer {
     /// Prints only results.
     pub is_quiet: bool,
     pub shows_events: AtomicBool,
-    /// Locked while events are printed, to keep them in order.
+    /// The callback for events, once a line editor runs. Locked while events are printed, to keep
+    /// them in order.
     above: Mutex<Option<Above>>,
     events: Mutex<Vec<String>>,
     event_came: Condvar,
@@ -152,7 +153,7 @@ impl Printer {
         }
     }
 
-    /// Does not return.
+    /// Prints the events as they arrive. Does not return.
     pub(crate) fn run_event_loop(&self) {
         loop {
             let mut events = self.events.lock();

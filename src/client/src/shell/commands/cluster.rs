@@ -37,7 +37,8 @@ pub(super) fn config(call: &Call<'_>) -> Result<Value, Failed> {
     Ok(call.with_stat(json!({ "config": shown }), &stat))
 }
 
-/// The config version, followed by the client addresses of all members.
+/// Formats the output of `config -c`: the config version, followed by the client addresses of all
+/// members.
 fn client_string(config: &str) -> String {
     let mut version = "";
     let mut addresses = Vec::new();

@@ -115,6 +115,8 @@ pub(super) fn set(call: &Call<'_>) -> Result<Value, Failed> {
     Ok(Value::Null)
 }
 
+/// Sets the limit `name` of the quota on `path`, and creates the quota's znodes if necessary. Fails
+/// if an ancestor or a descendant has a quota.
 fn create(call: &Call<'_>, path: &str, name: &str, number: i64) -> Result<(), Failed> {
     let client = call.client;
     if client.exists(path, Watch::None)?.is_none() {
@@ -221,6 +223,8 @@ pub(super) fn list(call: &Call<'_>) -> Result<Value, Failed> {
     Ok(json!({ "path": path, "limits": limits.json(), "stats": stats.json() }))
 }
 
+/// Runs `delquota`, which clears the limits that the options name, or without options deletes the
+/// whole quota.
 pub(super) fn delete(call: &Call<'_>) -> Result<Value, Failed> {
     let path = call.path();
     let client = call.client;
