@@ -16,7 +16,8 @@ pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The text is empty if the tool's output has told everything.
+    /// Ends the tool with this message and exit code. The text is empty if the tool's output has
+    /// told everything.
     #[error("{text}")]
     Exit { text: String, exit_code: u8 },
     /// The server's history does not continue the backup's. The text says where they differ.
@@ -39,8 +40,8 @@ pub enum Error {
     Java(#[from] storage::java::JavaError),
     #[error(transparent)]
     Record(#[from] jute::Error),
-    /// A reader that closes the standard output has seen enough, and the tool ends with success. So
-    /// a tool with work left after its output must handle write errors itself.
+    /// An I/O error. A reader that closes the standard output has seen enough, and the tool ends
+    /// with success. So a tool with work left after its output must handle write errors itself.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -55,7 +56,7 @@ impl Error {
         Error::exit(FAILED, text)
     }
 
-    /// For wrong arguments.
+    /// Creates the error for wrong arguments, with exit code 2.
     pub fn wrong(text: impl Display) -> Error {
         Error::exit(WRONG, text)
     }

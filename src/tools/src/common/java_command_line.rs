@@ -41,7 +41,8 @@ pub struct CommandLine {
 }
 
 impl CommandLine {
-    /// `variable` looks into the environment of the JVM.
+    /// Parses the words after `java`, and expands `@files` and the JVM's option variables.
+    /// `variable` looks up a variable in the environment of the JVM.
     pub fn parse(
         words: impl Iterator<Item = String>,
         variable: impl Fn(&str) -> String,
@@ -97,8 +98,8 @@ fn read(file: &str) -> Result<String, String> {
     Ok(String::from_utf8_lossy_owned(bytes))
 }
 
-/// `#` begins a comment. A quote ends with its line, and only within quotes is the backslash
-/// special.
+/// Splits the text of an `@file` into words. `#` begins a comment. A quote ends with its line, and
+/// only within quotes is the backslash special.
 fn split_argument_file(text: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut word = None::<String>;

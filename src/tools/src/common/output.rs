@@ -37,7 +37,7 @@ impl Output {
     }
 }
 
-/// Unlike `println`, does not panic if the reader has closed the pipe.
+/// Prints a line to stdout. Unlike `println`, does not panic if the reader has closed the pipe.
 pub(crate) fn print_line(line: impl Display) -> Result<()> {
     Ok(writeln!(stdout(), "{line}")?)
 }

@@ -13,7 +13,7 @@ use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::common::text::escaped;
 
-/// Lets scripts tell progress from warnings and errors.
+/// The start of each progress line, by which scripts tell progress from warnings and errors.
 const PREFIX: &str = "progress: ";
 const SILENT: Duration = Duration::from_secs(1);
 const BAR_INTERVAL: Duration = Duration::from_millis(200);
@@ -58,7 +58,7 @@ pub(crate) fn note(line: impl ToString) {
 }
 
 impl Progress {
-    /// `total` is zero if unknown.
+    /// Begins a phase that counts items. `total` is zero if unknown.
     pub fn new(label: impl AsRef<str>, total: u64) -> Progress {
         Progress::begin(label.as_ref(), ITEMS, total)
     }
@@ -67,8 +67,8 @@ impl Progress {
         Progress::begin(label.as_ref(), BYTES, total)
     }
 
-    /// For a phase that also writes to stdout. On a terminal that output shows the progress, and a
-    /// bar would garble it.
+    /// Begins a phase that also writes to stdout. On a terminal that output shows the progress, and
+    /// a bar would garble it.
     pub(crate) fn beside_output(label: impl AsRef<str>, total: u64) -> Progress {
         if io::stdout().is_terminal() {
             Progress(None)
@@ -96,7 +96,7 @@ impl Progress {
         self.0.iter().for_each(|bar| bar.inc(done));
     }
 
-    /// A label may quote a server, and so is escaped.
+    /// Replaces the phase's label. A label may quote a server, and so is escaped.
     pub(crate) fn set_label(&self, label: impl AsRef<str>) {
         if let Some(bar) = &self.0 {
             bar.set_message(escaped(label.as_ref()));
@@ -126,7 +126,8 @@ fn report() {
 }
 
 impl Screen {
-    /// Returns the time until the next report.
+    /// Redraws the bars, or prints one line if stderr is not a terminal. Returns the time until the
+    /// next report.
     fn draw(&self) -> Duration {
         if self.bars.is_hidden() {
             // Stays hidden unless stderr is a terminal.

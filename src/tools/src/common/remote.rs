@@ -33,7 +33,8 @@ use crate::common::text::escaped;
 
 const DEFAULT_SERVER: &str = "localhost:2181";
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
-/// A member refuses handshakes while it changes roles, as after a hand-over.
+/// How long a failed connection is retried. A member refuses handshakes while it changes roles, as
+/// after a hand-over.
 const CONNECT_RETRY: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
@@ -77,7 +78,8 @@ pub(crate) struct RemoteArgs {
 }
 
 impl RemoteArgs {
-    /// Reads the files that the options name. Contacts no server.
+    /// Builds the [`Remote`] that the options describe, and reads the files that they name.
+    /// Contacts no server.
     pub(crate) fn open(&self, environment: &Environment) -> Result<Remote> {
         let remote = self.without_servers(environment)?;
         let server = self.server();
@@ -190,7 +192,7 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// Clap's own error for an invalid value would repeat the password.
+/// Parses the value of `--auth`. Clap's own error for an invalid value would repeat the password.
 #[derive(Clone)]
 struct CredentialsParser;
 
@@ -237,9 +239,9 @@ pub(crate) struct Remote {
     /// Whether a survey may ask one member about the others. Not for commands that go on to open
     /// sessions there.
     pub accepts_relayed_reports: bool,
-    /// For `servers`.
+    /// The TLS configuration for `servers`.
     pub given_tls: Option<Arc<ClientTls>>,
-    /// For all other addresses.
+    /// The TLS configuration for all other addresses.
     members_tls: Option<Arc<ClientTls>>,
 }
 
@@ -339,6 +341,8 @@ impl Remote {
         Ok(self.session_at(address).map_err(io::Error::other)?)
     }
 
+    /// Opens a session, and waits until a first read shows that the session works. A failed
+    /// connection is retried for [`CONNECT_RETRY`]. Rejected credentials fail at once.
     fn connect(
         &self,
         servers: ConnectString,
@@ -403,8 +407,8 @@ impl Remote {
         self.ask_within(address, command, COMMAND_TIMEOUT)
     }
 
-    /// The limit covers everything, also the DNS lookup. The error's text says what to do, where
-    /// that is known.
+    /// Sends a four-letter command, and waits at most `limit` for the response. The limit covers
+    /// everything, also the DNS lookup. The error's text says what to do, where that is known.
     pub(crate) fn ask_within(
         &self,
         address: &Address,

@@ -7,12 +7,12 @@ pub(crate) use client::shell::print::escaped;
 /// The width to which tables are fitted. JSON has all that is cut short.
 pub(crate) const WIDTH: usize = 100;
 
-/// `1 znode`, `2 znodes`.
+/// Formats a number with a noun, as in `1 znode` or `2 znodes`.
 pub fn count(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
-/// `512 B`, `1.5 KiB`, `68 GiB`.
+/// Formats a size, as in `512 B`, `1.5 KiB` or `68 GiB`.
 pub fn bytes(count: u64) -> String {
     const UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     let power = count.checked_ilog(1024).unwrap_or(0);
@@ -35,8 +35,8 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// A heading that begins with `>` makes a right-aligned column, and one with `~` a column that
-    /// `fit` may narrow.
+    /// Creates a table with these headings. A heading that begins with `>` makes a right-aligned
+    /// column, and one with `~` a column that `fit` may narrow.
     pub(crate) fn new(headings: &[&str]) -> Table {
         let names = headings
             .iter()
@@ -48,7 +48,7 @@ impl Table {
         }
     }
 
-    /// Escapes the cells.
+    /// Adds a row, and escapes the cells.
     pub(crate) fn row(&mut self, cells: Vec<String>) {
         assert_eq!(cells.len(), self.is_right_aligned.len());
         self.rows

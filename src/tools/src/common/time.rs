@@ -96,7 +96,8 @@ fn date(text: &str) -> Option<WallTime> {
     (time.year() >= 1970).then_some(WallTime::from_millis(unix_ms))
 }
 
-/// People write `9:30` and `2026-1-5`, where ISO 8601 has two digits.
+/// Pads each one-digit field of a date or time with a zero. People write `9:30` and `2026-1-5`,
+/// where ISO 8601 has two digits.
 fn with_leading_zeros(text: &str) -> String {
     let mut padded = String::new();
     for field in text.split_inclusive(|c: char| !c.is_ascii_digit()) {

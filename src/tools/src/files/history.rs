@@ -105,7 +105,8 @@ pub(crate) fn run(arguments: &HistoryArgs, environment: &Environment) -> Result<
     }
 }
 
-/// Returns the number of changes.
+/// Prints the matching changes, and warns if the log may lack earlier or later ones. Returns the
+/// number of changes.
 fn print_changes(files: Files, wanted: &Filter, json: bool) -> Result<u64> {
     let (dir, config) = match files {
         Files::Other(path) if !path.is_dir() => {
@@ -235,6 +236,8 @@ enum SessionOrigin<'a> {
     Unknown,
 }
 
+/// Formats one change as a line of text or of JSON. A closeSession that the leader has issued is
+/// shown as `expireSession`.
 fn line(header: &TxnHeader, change: &Change, who: SessionOrigin<'_>, json: bool) -> String {
     let time = header.time().to_string();
     // The leader's own requests have no xid. But a few client libraries close their sessions with
@@ -307,7 +310,7 @@ pub(crate) struct Change {
 type OnChange<'a> = &'a mut dyn FnMut(&TxnHeader, &Change) -> io::Result<()>;
 
 impl Filter {
-    /// The first and the last.
+    /// Returns the first and the last zxid that the filter accepts.
     fn zxids(&self) -> (Zxid, Zxid) {
         self.zxid.unwrap_or((Zxid(i64::MIN), Zxid::MAX))
     }
@@ -478,6 +481,8 @@ fn visit_changes_of_txn(txn: &[u8], wanted: &Filter, tell: OnChange<'_>) -> Resu
     Ok(())
 }
 
+/// Decodes a transaction into changes: one for each operation of a multi, and for a closeSession
+/// one more for each deleted ephemeral.
 fn changes(op: OpCode, body: &[u8]) -> Result<Vec<Change>, jute::Error> {
     if op == OpCode::MULTI {
         let multi: MultiTxn<'_> = from_slice(body)?;

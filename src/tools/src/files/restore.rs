@@ -145,6 +145,8 @@ struct Plan {
     up_to: Zxid,
 }
 
+/// Chooses the newest usable snapshot that is not past the target, and the logs that lead from
+/// there to the target. Reads no file.
 fn plan(contents: &Contents, target: Target) -> Result<Plan, String> {
     let manifest = &contents.usable;
     let outside = || outside(contents, target);
@@ -236,6 +238,7 @@ pub fn restore(config: &Config, dir: &Path, target: Target) -> Result<Summary> {
     Ok(summary)
 }
 
+/// Opens the server's storage, and fails if the storage has data, intact or damaged.
 fn open_empty(config: &Config) -> Result<Storage> {
     // Opening would complete an interrupted restore, and a refusal must change nothing.
     if let Some((zxid, _)) = java::snapshots(&config.data_dir).unwrap_or_default().pop()

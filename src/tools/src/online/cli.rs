@@ -11,8 +11,8 @@ use crate::common::arguments::Environment;
 use crate::common::error::{Error, Result};
 use crate::common::remote::RemoteArgs;
 
-/// In the place of Java's shell, ignores the tools' variables: a probe that names no server means
-/// the local one.
+/// Runs the shell. With `as_java` the shell stands in for Java's, and ignores the tools' variables:
+/// a probe that names no server means the local one.
 pub fn run(mut arguments: Arguments, environment: &Environment, as_java: bool) -> Result<ExitCode> {
     let command = RemoteArgs::augment_args(Command::new("ferrokeeper cli"))
         .no_binary_name(true)

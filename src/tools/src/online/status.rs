@@ -53,7 +53,8 @@ pub(crate) fn run(arguments: &StatusArgs, environment: &Environment) -> Result<(
     Err(Error::failed(text))
 }
 
-/// Opens no session, and so reads no JAAS file: a health check must not fail over that file.
+/// Works out the address and the TLS settings of the server to ask. Opens no session, and so reads
+/// no JAAS file: a health check must not fail over that file.
 fn open(server: &str, options: &RemoteArgs, environment: &Environment) -> Result<Remote> {
     let tls = || options.tls(environment);
     if !Path::new(server).is_file() {

@@ -31,7 +31,8 @@ pub(super) fn start_in_background() -> Result<()> {
     }
 }
 
-/// Releases the caller's stderr too, because a CI runner waits until nobody has that pipe open.
+/// Redirects stdout and stderr to the log, which tells the caller that `dev` is ready. Releases the
+/// caller's stderr too, because a CI runner waits until nobody has that pipe open.
 pub(super) fn continue_in(log: &File) -> io::Result<()> {
     dup2_stderr(log)?;
     Ok(dup2_stdout(log)?)

@@ -33,6 +33,7 @@ pub(super) struct Directory {
 }
 
 impl Directory {
+    /// Starts the janitor, and waits until the janitor has created the temporary directory.
     /// `errors` is the janitor's stderr.
     pub(super) fn create(errors: Stdio) -> Result<Directory> {
         let (reader, writer) = io::pipe()?;
@@ -86,13 +87,14 @@ impl Directory {
         self.path.join(member_id.to_string())
     }
 
-    /// The temporary directory stays for as long as this descriptor is open.
+    /// Duplicates the write end of the janitor's pipe. The temporary directory stays for as long as
+    /// this descriptor is open.
     pub(super) fn pin(&self) -> io::Result<OwnedFd> {
         let pipe = self.janitor.stdin.as_ref().expect("stdin is piped");
         pipe.as_fd().try_clone_to_owned()
     }
 
-    /// For [`find_control_url`].
+    /// Writes the control URL to a locked file, where [`find_control_url`] finds the URL.
     pub(super) fn publish_control_url(&mut self, url: &str) -> io::Result<()> {
         let mut file = File::create(self.temporary.join(CONTROL_FILE))?;
         file.write_all(url.as_bytes())?;
@@ -101,7 +103,8 @@ impl Directory {
         Ok(())
     }
 
-    /// Waits until the temporary directory is gone, so drop the members first.
+    /// Releases the locks, and waits until the temporary directory is gone. So drop the members
+    /// first.
     pub(super) fn release(&mut self) {
         self.locks.clear();
         // Closes the pipe first.
@@ -120,6 +123,8 @@ pub(super) fn open_log(path: &Path) -> Result<File> {
     file.map_err(in_file(path))
 }
 
+/// Runs the janitor: creates the temporary directory, prints the path, and deletes the directory
+/// once stdin ends.
 pub(super) fn run_janitor() -> Result<()> {
     for ignored in [Signal::SIGHUP, Signal::SIGINT, Signal::SIGTERM] {
         signals::ignore(ignored);

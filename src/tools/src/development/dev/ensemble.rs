@@ -29,7 +29,8 @@ pub(super) const OWN_KEYS: [&str; 6] = [
 pub(super) struct Ensemble {
     /// In order of their ids, which begin at 1.
     pub members: Vec<Member>,
-    /// What `thaw leader` means, although others lead by then.
+    /// The members that `freeze leader` has frozen. `thaw leader` means these, although others lead
+    /// by then.
     pub frozen_leaders: Vec<u16>,
     /// The term that was narrated last.
     pub term: Option<Term>,
@@ -48,7 +49,7 @@ base::named_enum! {
     }
 }
 
-/// All running members serve under this leader.
+/// A leader and an epoch in which all running members serve.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Term {
     pub leader: u16,
@@ -85,7 +86,7 @@ impl Ensemble {
         Ok(())
     }
 
-    /// Afterwards the ports and the directory are free for another `dev`.
+    /// Kills all members. Afterwards the ports and the directory are free for another `dev`.
     pub(super) async fn stop(&mut self) -> Result<()> {
         for mut member in self.members.drain(..) {
             member.signal(Signal::SIGKILL).await?;
@@ -161,7 +162,7 @@ impl Ensemble {
         Ok(term.leader)
     }
 
-    /// The last running one, because member 1 has the default port.
+    /// Chooses the last running follower, because member 1 has the default port.
     async fn follower(&mut self) -> Result<u16> {
         let leader = self.leader().await?;
         let follower = self.running().filter(|member| member.id != leader).last();

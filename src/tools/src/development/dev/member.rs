@@ -21,14 +21,15 @@ use super::port::{Port, port_error};
 use super::proxy::Proxy;
 use crate::common::error::{Result, in_file};
 
-/// Short, because this is also the resolution of the times that `dev` reports.
+/// The interval at which members are polled. Short, because this is also the resolution of the
+/// times that `dev` reports.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(2);
 pub(super) const LOG_FILE: &str = "server.log";
 
 pub(super) struct Member {
     pub id: u16,
     pub home: PathBuf,
-    /// For clients, the AdminServer, the quorum and elections.
+    /// The ports for clients, the AdminServer, the quorum and elections.
     pub ports: [u16; 4],
     /// Where the member itself listens for clients, behind the proxy.
     pub backend: SocketAddr,
@@ -36,13 +37,15 @@ pub(super) struct Member {
     /// As the leader reported last. `ensemble remove` takes a vote away.
     pub is_voter: bool,
     command: TiedCommand,
-    /// With the proxy's listener, so that a dead member refuses connections.
+    /// The member's process, and the task of the proxy's listener. Both end together, so that a
+    /// dead member refuses connections.
     process: Option<(TiedChild, JoinHandle<()>)>,
     _reservations: Vec<Port>,
 }
 
 impl Member {
-    /// `flags` are for the server's command line.
+    /// Prepares a member without starting it: reserves the ports, and creates the directory and the
+    /// command. `flags` are for the server's command line.
     pub(super) fn new(
         id: u16,
         port: Port,
@@ -97,8 +100,8 @@ impl Member {
         format!("http://127.0.0.1:{}/", self.ports[1])
     }
 
-    /// Without the client address: Curator would read that from /zookeeper/config, and bypass the
-    /// proxy.
+    /// Returns the member's `server.N` line. The line has no client address, because Curator would
+    /// read that from /zookeeper/config, and bypass the proxy.
     pub(super) fn server_line(&self) -> String {
         let [.., quorum, election] = self.ports;
         format!("server.{}=127.0.0.1:{quorum}:{election}\n", self.id)
@@ -118,7 +121,8 @@ impl Member {
         Ok(())
     }
 
-    /// Waits until the signal has stopped or ended all threads of the member.
+    /// Sends a signal to the member. Except for SIGCONT, waits until the signal has stopped or
+    /// ended all threads of the member.
     pub(super) async fn signal(&mut self, signal: Signal) -> io::Result<()> {
         let Some((child, _)) = &self.process else {
             return Ok(());
@@ -170,7 +174,8 @@ impl Member {
         Report::from_json(&self.ask(FourLetter::Rprt).await?)
     }
 
-    /// For error messages, because the file may be about to be deleted.
+    /// Returns the last lines of the member's log. Error messages quote these, because the file may
+    /// be about to be deleted.
     pub(super) fn log_tail(&self) -> String {
         let log = fs::read_to_string(self.home.join(LOG_FILE)).unwrap_or_default();
         let lines = Vec::from_iter(log.lines());

@@ -102,7 +102,9 @@ pub struct DevArgs {
     output: Output,
 }
 
-/// A server only warns of a key that has no effect, and nobody reads the log of a throwaway member.
+/// Validates a value of `--set`, and rejects unknown keys, keys without effect, and the keys that
+/// `dev` sets. A server only warns of a key that has no effect, and nobody reads the log of a
+/// throwaway member.
 fn setting(line: &str) -> Result<String, String> {
     let (key, _) = line.split_once('=').ok_or("write KEY=VALUE")?;
     let key = key.trim();
@@ -158,7 +160,8 @@ pub(crate) fn run(arguments: &DevArgs, environment: &Environment) -> Result<()> 
     result
 }
 
-/// Polls, because a parent-death signal would also come when only a thread of a test runner ends.
+/// Waits until the parent process has ended. Polls, because a parent-death signal would also come
+/// when only a thread of a test runner ends.
 async fn wait_until_orphaned(parent: u32) {
     while parent_id() == parent {
         tokio::time::sleep(PARENT_POLL_INTERVAL).await;
@@ -166,6 +169,7 @@ async fn wait_until_orphaned(parent: u32) {
     progress::note("Stopping, because the parent process has ended. --detach keeps `dev` running.");
 }
 
+/// Starts the members and the control port, prints how to connect, and runs until `dev stop`.
 async fn serve(arguments: &DevArgs, flags: &[String]) -> Result<()> {
     let credentials = format!("super:{}", random_password()?);
     let ensemble = prepare(arguments, flags, &credentials)?;

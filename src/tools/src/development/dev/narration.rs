@@ -30,13 +30,13 @@ impl Baseline {
         }
     }
 
-    /// `2 leads after 24 ms`
+    /// Appends the time since the baseline, as in `2 leads after 24 ms`.
     pub(super) fn timed(&self, event: impl Display) -> String {
         format!("{event} after {} ms", self.at.elapsed().as_millis())
     }
 
-    /// `50 of 53 connections kept`: those that are still open at a running member. `None` if there
-    /// was no connection.
+    /// Says how many of the baseline's connections are still open at a running member, as in `50 of
+    /// 53 connections kept`. `None` if there was no connection.
     pub(super) fn connections_kept(&self, proxy: &Proxy, members: &[Member]) -> Option<String> {
         let is_kept = |key: &&(u16, SocketAddr)| {
             let runs = |member: &Member| member.id == key.0 && member.is_running();

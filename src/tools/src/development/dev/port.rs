@@ -9,7 +9,8 @@ use crate::common::error::Result;
 /// Where clients and the tools look by default.
 pub(super) const DEFAULT_PORT: u16 = 2181;
 
-/// Keeps out another `dev`, but lets the member and the proxy listen.
+/// A reserved port. The reservation keeps out another `dev`, but lets the member and the proxy
+/// listen.
 pub(super) struct Port(PortReservation);
 
 impl Port {

@@ -20,9 +20,11 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::narration::narrate;
 
-/// Less than the length that a four-letter command or a TLS handshake appears to announce.
+/// The longest frame, which is less than the length that a four-letter command or a TLS handshake
+/// appears to announce.
 const FRAME_BYTES_MAX: usize = 256 << 20;
-/// For each connection. With more responses waiting for the client, the member feels backpressure.
+/// How many responses the proxy queues for each connection. With more responses waiting for the
+/// client, the member feels backpressure.
 const QUEUED_FRAMES_MAX: usize = 64;
 
 #[derive(Clone, Default)]
@@ -31,14 +33,15 @@ pub(super) struct Proxy(watch::Sender<ProxyState>);
 #[derive(Default)]
 pub(super) struct ProxyState {
     pub delay: Duration,
-    /// Each waits for a write at or below its path.
+    /// The pending losses. Each waits for a write at or below its path.
     pub losses: Vec<(Loss, String)>,
     /// The sessions for which nothing passes, not even the client's closing of a connection, and
     /// until when.
     pub cut_until: BTreeMap<SessionId, Instant>,
     /// All sessions that have used the proxy.
     pub seen: BTreeSet<SessionId>,
-    /// By member and by the client's address. Dropping the sender closes the connection.
+    /// The open connections, by member and by the client's address. Dropping the sender closes the
+    /// connection.
     pub connections: BTreeMap<(u16, SocketAddr), (SessionId, oneshot::Sender<()>)>,
 }
 
@@ -62,7 +65,8 @@ impl Proxy {
         BTreeSet::from_iter(self.state().connections.values().map(|(id, _)| *id))
     }
 
-    /// No frame passes on the present connections of these sessions after this call.
+    /// Closes the connections of these sessions. No frame passes on the present connections of
+    /// these sessions after this call.
     pub(super) fn disconnect(&self, ids: &BTreeSet<SessionId>) {
         self.update(|state| state.connections.retain(|_, (id, _)| !ids.contains(id)));
     }
@@ -101,6 +105,9 @@ impl Proxy {
         }
     }
 
+    /// Proxies one connection. The handshake tells the session, to which the faults then apply. A
+    /// connection that begins with anything else, such as a four-letter command, is copied as it
+    /// is.
     async fn serve(
         self,
         member_id: u16,
@@ -171,6 +178,8 @@ struct Relay<'a> {
 }
 
 impl Relay<'_> {
+    /// Forwards the client's requests to the member. Holds a request while the session is cut off,
+    /// and ends the connection in place of a request that is to be lost.
     async fn requests(&self, client: ReadHalf<'_>, mut member: WriteHalf<'_>) -> io::Result<()> {
         let mut client = BufReader::new(client);
         loop {
@@ -194,7 +203,9 @@ impl Relay<'_> {
         std::future::pending().await
     }
 
-    /// Receives and sends concurrently, so that the delays of pipelined responses do not add up.
+    /// Forwards the member's responses after the configured delay, and ends the connection in place
+    /// of a response that is to be lost. Receives and sends concurrently, so that the delays of
+    /// pipelined responses do not add up.
     async fn responses(&self, member: ReadHalf<'_>, mut client: WriteHalf<'_>) -> io::Result<()> {
         let (queue, mut queued) = mpsc::channel(QUEUED_FRAMES_MAX);
         let receive = async move {

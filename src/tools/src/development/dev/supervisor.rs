@@ -143,6 +143,9 @@ impl Supervisor {
         }
     }
 
+    /// Kills, freezes, thaws, restarts or heals the members that `target` names, and describes the
+    /// effect. Except after a freeze, waits until the running members serve under one leader, if
+    /// they are a majority.
     async fn change_members(&self, action: Action, target: &str) -> Result<Outcome> {
         let ensemble = &mut *self.ensemble.lock().await;
         ensemble.reap().await?;
@@ -274,7 +277,8 @@ impl Supervisor {
     }
 }
 
-/// `leader 3`, `follower 2`, or `member 1` if the member has no role.
+/// Names a member for the narration: `leader 3`, `follower 2`, or `member 1` if the member has no
+/// role.
 fn name(member: &Member, term: Option<Term>) -> String {
     let role = match term.filter(|_| member.is_running()) {
         Some(term) if term.leader == member.id => "leader",

@@ -16,7 +16,8 @@ use super::manifest::{FileState, Manifest, SealedFile};
 use crate::common::progress::{Progress, note};
 use crate::common::text::count;
 
-/// After a clean-up job there may be hundreds of defects, which would hide the advice.
+/// How many defects are printed. After a clean-up job there may be hundreds of defects, which would
+/// hide the advice.
 const DEFECTS_SHOWN_MAX: usize = 5;
 
 /// How a file is compared with its line in the manifest.

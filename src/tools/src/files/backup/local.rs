@@ -27,11 +27,11 @@ use crate::files::common::owner::{Owner, as_root};
 
 pub(super) struct LocalServer<'a> {
     config: &'a Config,
-    /// Reads the server's files. Another user may write the backup.
+    /// The user as whom the server's files are read. Another user may write the backup.
     owner: Owner,
     view: View,
     served: Option<Report>,
-    /// Just before and after the view was opened.
+    /// The times just before and after the view was opened.
     asked_at: WallTime,
     opened_at: WallTime,
 }
@@ -75,7 +75,8 @@ impl LocalServer<'_> {
         self.served.as_ref().is_some_and(Report::is_in_quorum)
     }
 
-    /// See [`super::BackupSummary::left_out`].
+    /// Counts the logged transactions after `last`, unless the server serves. See
+    /// [`super::BackupSummary::left_out`].
     pub(crate) fn left_out(&self, last: Zxid) -> Result<u64> {
         if self.has_leader() {
             Ok(0)
@@ -85,8 +86,8 @@ impl LocalServer<'_> {
     }
 }
 
-/// Waits for the log to reach `applied`, because a member's tree may be ahead of its disk. After
-/// `syncLimit` the backup takes what is there.
+/// Opens a view of the server's stores. Waits for the log to reach `applied`, because a member's
+/// tree may be ahead of its disk. After `syncLimit` the backup takes what is there.
 fn open_view(config: &Config, applied: Option<Zxid>) -> Result<View> {
     const POLL: Duration = Duration::from_millis(100);
     let storage = StorageConfig {

@@ -37,7 +37,8 @@ use sha2::{Digest, Sha256};
 use crate::common::error::{Result, bail, in_file};
 
 pub(crate) const FILE: &str = "MANIFEST";
-/// Each run adds a line of about 200 bytes. This is enough for one run an hour for forty years.
+/// The size limit of a manifest. Each run adds a line of about 200 bytes. This is enough for one
+/// run an hour for forty years.
 const BYTES_MAX: u64 = 64 << 20;
 const FIRST_LINE: &str = "ferrokeeper-backup 1";
 const NOTES: &str = "MANIFEST.notes";
@@ -54,6 +55,7 @@ pub(crate) enum FileState {
     Expired,
 }
 
+/// A complete file of the backup, with the size and the checksum that the manifest lists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SealedFile {
     /// The path relative to the backup directory.
@@ -63,6 +65,7 @@ pub(crate) struct SealedFile {
     pub state: FileState,
 }
 
+/// A snapshot in the backup, from which a restore can start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Base {
     pub zxid: Zxid,
@@ -102,7 +105,7 @@ impl Manifest {
         self.bases.push(base);
     }
 
-    /// `None` if there is no backup in that directory.
+    /// Reads the manifest and the notes. `None` if there is no backup in that directory.
     pub(crate) fn read(dir: &Path) -> Result<Option<Manifest>> {
         let path = &dir.join(FILE);
         let failed = in_file(path);

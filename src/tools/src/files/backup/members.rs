@@ -13,7 +13,8 @@ use super::{BackupSummary, OnGap, RunOptions, take_from};
 use crate::common::error::{Error, Result, bail};
 use crate::common::progress::note;
 
-/// Like [`take_from`]. `others` is only advanced when another member is needed.
+/// Runs [`take_from`] on one member after the other, until a run succeeds. `others` is only
+/// advanced when another member is needed.
 pub(super) fn take_from_any<S: Source>(
     first: S,
     others: impl Iterator<Item = Result<S>>,
@@ -58,6 +59,7 @@ pub(super) fn take_from_any<S: Source>(
 struct LastFailure(Option<Error>);
 
 impl LastFailure {
+    /// Prints the failure as a warning, because another attempt follows.
     fn pass_over(&mut self) {
         if let Some(error) = self.0.take() {
             warn(&error);

@@ -148,6 +148,8 @@ enum OnGap {
     Snapshot,
 }
 
+/// Creates and locks the backup's directory, and adds to the backup. If the server has another
+/// history and the options allow a rotation, renames the old backup and starts a new one.
 fn take_from(source: &dyn Source, dir: &Path, options: RunOptions) -> Result<BackupSummary> {
     check_place(dir)?;
 
@@ -168,7 +170,10 @@ fn take_from(source: &dyn Source, dir: &Path, options: RunOptions) -> Result<Bac
     }
 }
 
-/// Adds to the backup in `dir`, whose lock the caller holds.
+/// Adds to the backup in `dir`, whose lock the caller holds. Checks that the server continues the
+/// backup's history, marks lost files, and copies the new part of the log. A snapshot follows if
+/// the options ask for one, if the log has a gap, or if the backup's end cannot be restored, as in
+/// the first run.
 fn extend(source: &dyn Source, dir: &Path, options: RunOptions) -> Result<BackupSummary> {
     let RunOptions { whole, on_gap, .. } = options;
     let _progress = Progress::new("backing up", 0);
@@ -286,7 +291,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Returns the snapshot's zxid and node count.
+    /// Writes a snapshot to the staging directory, unless the backup has an intact one at that
+    /// zxid. Returns the snapshot's zxid and node count.
     fn stage_snapshot(&mut self, staging: &Staging) -> Result<(Zxid, usize)> {
         // Keep an existing file: if this run replaced it and were then interrupted, the manifest
         // would no longer match.
@@ -336,6 +342,8 @@ impl Run<'_> {
         Ok(is_complete)
     }
 
+    /// Copies the transactions after `after`, up to `end`, into one staged log file, and adds that
+    /// file to the manifest in memory. Returns false if the server no longer has them all.
     fn stage_segment(&mut self, staging: &Staging, after: Zxid, end: Zxid) -> Result<bool> {
         // Zxids count transactions only within an epoch.
         let is_one_epoch = after.epoch() == end.epoch();
@@ -418,8 +426,8 @@ impl Drop for BackupLock {
     }
 }
 
-/// Allows one run at a time, because concurrent runs would write the same file names. The lock is
-/// released when the process exits.
+/// Locks the backup's directory. This allows one run at a time, because concurrent runs would write
+/// the same file names. The lock is released when the process exits.
 fn lock_directory(dir: &Path) -> Result<BackupLock> {
     let path = dir.join("LOCK");
     let lock = File::options()

@@ -111,8 +111,8 @@ impl RemoteServer {
         Error::failed(format!("{}: {why}", self.address))
     }
 
-    /// Returns the snapshot's zxid, node count and size. The server limits this wait, by the size
-    /// of its tree.
+    /// Waits until the server has written a snapshot, and returns the snapshot's zxid, node count
+    /// and size. The server limits this wait, by the size of its tree.
     fn await_snapshot(&self) -> Result<(Zxid, usize, u64)> {
         let _progress = Progress::new("waiting for the server's snapshot", 0);
         loop {
@@ -209,7 +209,8 @@ impl Source for RemoteServer {
         Ok(position.has_digest.then_some(digest))
     }
 
-    /// The server's snapshot has all that was committed when it was asked for.
+    /// Downloads a snapshot, unless the backup has one at that zxid. The server's snapshot has all
+    /// that was committed when it was asked for.
     fn write_snapshot(&self, to: &Path, _: Zxid, has: &dyn Fn(Zxid) -> bool) -> Result<Snapshot> {
         let (zxid, nodes, total_bytes) = self.await_snapshot()?;
 

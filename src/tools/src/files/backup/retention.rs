@@ -16,8 +16,8 @@ use super::manifest::{Base, FileState, Manifest};
 use crate::common::error::{Result, bail, in_file};
 use crate::common::progress::Progress;
 
-/// More snapshots per period would cost their own space, and save that of the log before the
-/// period.
+/// How many snapshots fall due in one period. More snapshots per period would cost their own space,
+/// and save that of the log before the period.
 const SNAPSHOTS_PER_PERIOD: u32 = 2;
 
 #[derive(Clone, Copy, Debug)]
@@ -33,6 +33,8 @@ pub(super) struct Deleted {
 }
 
 impl Retention {
+    /// Whether the newest snapshot is at least half a period old, and the backup has later
+    /// transactions.
     pub(crate) fn is_snapshot_due(self, manifest: &Manifest) -> bool {
         let present = manifest.bases.iter().filter(|base| base.file.is_present());
         let newest = present.max_by_key(|base| base.zxid);

@@ -41,8 +41,8 @@ pub(super) trait Source {
         has: &dyn Fn(Zxid) -> bool,
     ) -> Result<Snapshot>;
 
-    /// A backup must not use disk space that the server needs. A remote server's directories are
-    /// unknown.
+    /// Fails if writing `bytes` to `dir` would leave the server too little disk space. A backup
+    /// must not use disk space that the server needs. A remote server's directories are unknown.
     fn check_space(&self, _dir: &Path, _bytes: u64, _what: &str) -> Result<()> {
         Ok(())
     }

@@ -19,7 +19,7 @@ use crate::common::error::{Error, Result, bail};
 use crate::common::progress::Progress;
 use crate::files::common::owner::as_root;
 
-/// For another server's files, whose own limit is unknown.
+/// The size limits for reading another server's files, whose own limit is unknown.
 pub(crate) const FOREIGN_LIMITS: SnapshotLimits = SnapshotLimits {
     field_bytes_max: 1 << 30,
 };
@@ -62,8 +62,8 @@ pub(crate) fn open_stopped(config: &Config) -> Result<(View, Arc<Locks>)> {
     Ok((View::salvage(&storage)?, locks))
 }
 
-/// Fails if a server uses the files. A Java server takes no lock, and is recognised by its open
-/// log.
+/// Locks the server's files, and fails if a server uses them. A Java server takes no lock, and is
+/// recognised by its open log.
 pub(crate) fn lock(config: &Config) -> Result<Arc<Locks>> {
     let locks = Arc::default();
     complete_locks(config, &locks)?;

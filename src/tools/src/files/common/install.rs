@@ -104,8 +104,10 @@ pub(crate) fn check_tree(config: &Config, tree: &Tree) -> Result<()> {
     })
 }
 
-/// The log will be empty. Other members may have reused the last zxids, so no learner may sync from
-/// the middle.
+/// Ends the tree's sessions, and writes the tree as a staged snapshot. A standalone server closes
+/// the sessions here, in a new epoch. A member only gives the sessions a timeout of zero, so that
+/// the next leader expires them. The log will be empty after the install: other members may have
+/// reused the last zxids, so no learner may sync from the middle.
 fn stage(config: &Config, store: &Storage, tree: &mut Tree, seen: Zxid) -> Result<Install> {
     check_tree(config, tree)?;
     if config.is_distributed() {

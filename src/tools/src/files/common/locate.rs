@@ -84,8 +84,8 @@ struct Candidate {
 }
 
 impl<'a> Facts<'a> {
-    /// Does all the I/O. A `zoo.cfg` that is not here counts as no path: the user has copied it
-    /// from an example.
+    /// Collects the facts, and so does all the I/O. A `zoo.cfg` that is not here counts as no path:
+    /// the user has copied it from an example.
     fn gather(
         named: Option<&'a Path>,
         server: Option<&'a str>,
@@ -192,7 +192,8 @@ impl Candidate {
         }
     }
 
-    /// A directory that does not exist equals no other.
+    /// Whether this server's data directory is `canonical`. A directory that does not exist equals
+    /// no other.
     fn has_data_in(&self, canonical: Option<&Path>) -> bool {
         canonical.is_some() && canonical == self.canonical.as_deref()
     }

@@ -64,7 +64,8 @@ pub(crate) fn quoted(members: &Membership) -> String {
     lines.map(|line| format!("  {line}\n")).collect()
 }
 
-/// Only warns if that fails, because the data is gone by now, and most lists do no harm.
+/// Resets the version of the server's list of members to 0. Only warns if that fails, because the
+/// data is gone by now, and most lists do no harm.
 fn drop_version(config: &Config) {
     let members = Membership {
         version: Zxid::ZERO,
@@ -167,7 +168,9 @@ enum Edit {
 }
 
 impl<'a> Change<'a> {
-    /// `None` if the list is in force already, or the server is standalone. Changes no content.
+    /// Decides where to store `members`, and which edits zoo.cfg needs. Fails with instructions if
+    /// zoo.cfg must change but cannot. `None` if the list is in force already, or the server is
+    /// standalone. Changes no content.
     fn prepare(config: &'a Config, members: &'a Membership) -> Result<Option<Change<'a>>> {
         let Some((id, zoo_cfg)) = config.member_id().zip(config.source.path.as_deref()) else {
             return Ok(None);
@@ -222,7 +225,8 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Each step can be repeated after a crash, and leaves the old list or the new one in force.
+    /// Edits zoo.cfg, stores the list, and takes the other lists in dataDir out of force. Each step
+    /// can be repeated after a crash, and leaves the old list or the new one in force.
     fn write(&self) -> Result<()> {
         let data_dir = &self.config.data_dir;
         let is_in_data_dir = self.location == Location::InDataDir;
@@ -238,6 +242,8 @@ impl<'a> Change<'a> {
         Ok(dynamic::discard_in_data_dir(data_dir, kept)?)
     }
 
+    /// Adds the needed lines to zoo.cfg, removes those of closed ports, and stores the list unless
+    /// the list goes to dataDir. The operator's file is first copied to `*.before-recovery`.
     fn edit_zoo_cfg(&self) -> io::Result<()> {
         let path = self.zoo_cfg;
         let mut text = fs::read(path)?;

@@ -18,7 +18,8 @@ use storage::java::LogFiles;
 use crate::common::error::{Result, bail};
 use crate::common::progress::note;
 
-/// The clocks of healthy members differ by less, and an operator hardly knows a time more exactly.
+/// The largest clock skew at which the first candidate is taken without asking. The clocks of
+/// healthy members differ by less, and an operator hardly knows a time more exactly.
 const SKEW_MAX: Duration = Duration::from_secs(2);
 const CANDIDATES_SHOWN_MAX: usize = 10;
 
@@ -114,6 +115,10 @@ impl MomentSearch {
         }
     }
 
+    /// Takes the next point of the history. A point up to the wanted time becomes the current
+    /// candidate, and a later point makes the current candidate final. For example, with the wanted
+    /// time 10 and the timestamps 8, 9, 12, 7, 15, the candidates are the points at 9 and at 7, and
+    /// the skew is 5.
     fn visit(&mut self, zxid: Zxid, time: WallTime) {
         if time > self.wanted {
             self.candidates.extend(self.current.take());

@@ -25,6 +25,7 @@ use crate::files::common::data::{self, no_data};
 use crate::files::common::install::{self, unseen_epoch};
 use crate::files::common::members::{file_in_force, quoted, replace_history};
 
+/// A checked plan to continue the ensemble from this member's data.
 pub(super) struct Founding<'a> {
     config: &'a Config,
     survey: Survey,
@@ -34,6 +35,9 @@ pub(super) struct Founding<'a> {
     last_time: Option<WallTime>,
 }
 
+/// Checks that the ensemble may continue from this member's data, and decides the list of members.
+/// Changes nothing. Refuses if this member has no data or could not lead, and without `--force`
+/// also if the survey has an objection.
 pub(super) fn propose<'a>(
     config: &'a Config,
     survey: Survey,
@@ -83,7 +87,8 @@ pub(super) fn propose<'a>(
 }
 
 impl Founding<'_> {
-    /// Returns what the operator does next.
+    /// Gives this member a new identity, an epoch that no client has seen, and the new list of
+    /// members. Returns what the operator does next.
     pub(super) fn execute(mut self, locks: &Arc<Locks>) -> Result<String> {
         let survey = &self.survey;
         // Clients may have seen zxids that are lost, and refuse a server that is behind those.

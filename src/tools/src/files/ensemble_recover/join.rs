@@ -54,7 +54,8 @@ impl Source {
         }
     }
 
-    /// The member that runs there.
+    /// Asks the source for its report. Without a given port, the election port is that of another
+    /// member's line with this host, or else this server's own.
     fn ask(&self, config: &Config, own: ServerId) -> Result<Member> {
         let others = config
             .membership
@@ -101,6 +102,7 @@ fn ask_at(config: &Config, own: ServerId, address: String) -> Result<Response> {
     as_root(ask).map(classify)
 }
 
+/// A checked plan to join the source's ensemble.
 pub(super) struct Joining<'a> {
     config: &'a Config,
     sides: Sides,
@@ -129,6 +131,8 @@ enum Data {
     IsGivenUp,
 }
 
+/// Compares this server's files with the source's report, and decides the list of members and what
+/// becomes of the data. Changes nothing.
 pub(super) fn propose<'a>(
     config: &'a Config,
     id: ServerId,
@@ -248,6 +252,7 @@ impl Joining<'_> {
         has_list && self.data != Data::IsGivenUp
     }
 
+    /// Stores the list of members, and moves the data into the quarantine if the plan says so.
     /// Returns what the operator does next.
     pub(super) fn execute(self, locks: &Locks) -> Result<String> {
         if self.changes_nothing() {

@@ -145,7 +145,7 @@ pub fn plan<'a>(config: &'a Config, options: &Options) -> Result<Plan<'a>> {
 }
 
 impl Plan<'_> {
-    /// Returns what the operator does next.
+    /// Executes the step, and returns what the operator does next.
     pub fn execute(self) -> Result<String> {
         match self.step {
             Step::Found(founding) => founding.execute(&self.locks),
@@ -154,6 +154,8 @@ impl Plan<'_> {
     }
 }
 
+/// Plans the join that `--join` asks for, or else surveys the other members and plans a recovery
+/// from this member's data. Changes nothing.
 fn propose<'a>(config: &'a Config, options: &Options, server: Server) -> Result<Step<'a>> {
     let Some(id) = config.member_id() else {
         bail!(
@@ -228,6 +230,8 @@ fn own_member(config: &Config, id: ServerId, view: Option<&View>) -> Member {
     }
 }
 
+/// Interprets the outcome of a query on the election port. An error after which something is known
+/// to listen there counts as `Opaque`, and any other error as `Unreachable`.
 fn classify(response: io::Result<String>) -> Response {
     match response {
         Ok(text) => match member_in(&text) {

@@ -71,6 +71,8 @@ impl Member {
         self.lineage().fork(other.lineage()).is_some()
     }
 
+    /// Classifies the other member's history by the two identities and timelines. Different
+    /// ensembles take precedence over a fork, and a fork over a common identity.
     pub(super) fn relation(&self, other: &Member) -> Relation {
         let is_known_as = |id: Option<EnsembleId>| {
             id.is_some() && [self.ensemble(), self.ensemble_of_log()].contains(&id)
@@ -173,7 +175,7 @@ impl Member {
         Lineage::new(timeline, current_epoch, history.last)
     }
 
-    /// Histories are ordered as in an election.
+    /// Returns the key by which an election orders histories: the epoch, and then the last zxid.
     fn rank(&self) -> (Epoch, Zxid) {
         let last = self.history.last;
         (self.history.current_epoch.max(last.epoch()), last)
@@ -310,7 +312,10 @@ impl Survey {
         epochs.fold(Epoch::ZERO, Epoch::max)
     }
 
-    /// The reason not to recover from this server's data, with the list `decided`.
+    /// Returns the reason not to recover from this server's data, with the list `decided`, if there
+    /// is one. The checks are, in order: a survivor is on another branch; a member serves this
+    /// ensemble, or serves another and is in `decided`; a survivor is ahead; the running members
+    /// and this server could elect a leader; or a member that sends no report may be ahead.
     pub(super) fn objection(&self, decided: &Membership) -> Option<String> {
         let own = &self.own;
         // The recovered ensemble would succeed that member's too, which would then stop voting.

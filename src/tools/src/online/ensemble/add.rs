@@ -113,7 +113,8 @@ struct Wanted {
 }
 
 impl Wanted {
-    /// `ports`: for clients, without and with TLS.
+    /// Parses `HOST` or `HOST:QUORUM_PORT:ELECTION_PORT`. `ports` are the client ports, without and
+    /// with TLS.
     fn parse(id: ServerId, address: &str, ports: [Option<u16>; 2]) -> Result<Wanted, String> {
         let host = address.trim_start_matches('[').trim_end_matches(']');
         let has_ports = address.contains(':') && proto::membership::with_zone(host).is_none();
@@ -178,6 +179,8 @@ impl Wanted {
     }
 }
 
+/// Adds the new member as an observer, and returns the resulting membership. Changes nothing if an
+/// earlier run has added the same member.
 fn add_observer(
     ensemble: &Ensemble<'_>,
     wanted: &Wanted,
@@ -212,7 +215,8 @@ fn add_observer(
     next.ok_or_else(|| Failure::transient(change::NO_NEW_QUORUM))
 }
 
-/// The leader's own check leaves out loopback and wildcard addresses, as Java's does.
+/// Fails if another member uses one of the new member's ports on the same host. The leader's own
+/// check leaves out loopback and wildcard addresses, as Java's does.
 fn check_addresses_free(current: &Membership, line: &ServerLine) -> Result<(), String> {
     fn endpoints(line: &ServerLine) -> Vec<(&str, u16)> {
         let mut endpoints = Vec::new();
@@ -239,6 +243,8 @@ fn check_addresses_free(current: &Membership, line: &ServerLine) -> Result<(), S
     Ok(())
 }
 
+/// Waits until the new member has served in two surveys in a row, and does not lag. Fails after
+/// `limit`.
 fn await_catch_up(ensemble: &mut Ensemble<'_>, id: ServerId, limit: Duration) -> Result<()> {
     let progress = Progress::new(format!("waiting for server {id} to start"), 0);
     let began = Instant::now();
@@ -277,9 +283,9 @@ fn has_caught_up(member: &Member) -> bool {
     member.is_in_quorum() && member.lag.is_some() && !member.is_lagging
 }
 
-/// The leader counts no observer towards the new quorum. Where the quorum needs the new voter, as
-/// the second one or beside a dead one, the observer is removed first. It then follows without a
-/// vote, and counts.
+/// Makes the observer a voter, and waits until the member follows in that role. The leader counts
+/// no observer towards the new quorum. Where the quorum needs the new voter, as the second one or
+/// beside a dead one, the observer is removed first. It then follows without a vote, and counts.
 fn promote(ensemble: &mut Ensemble<'_>, id: ServerId) -> Result<Membership> {
     let _progress = Progress::new(format!("giving server {id} a vote"), 0);
 

@@ -55,7 +55,7 @@ impl<'a> Ensemble<'a> {
         Ok(ensemble)
     }
 
-    /// `None` if the member does not respond.
+    /// Returns the member's latest report, or `None` if the member does not respond.
     pub(super) fn report(&self, id: ServerId) -> Option<&Report> {
         self.survey.member(id)?.reported()
     }
@@ -70,7 +70,7 @@ impl<'a> Ensemble<'a> {
         self.ids(|report| report.is_some_and(|report| report.state == ServerState::Drained))
     }
 
-    /// Takes a second.
+    /// Takes a new survey, once a second has passed since the last one.
     pub(super) fn refresh(&mut self) {
         self.survey = self.survey.again(self.remote);
     }
@@ -106,8 +106,8 @@ impl<'a> Ensemble<'a> {
         self.refresh();
     }
 
-    /// Serves, keeps up, and is not about to be stopped. Alarms do not count: a member that refuses
-    /// writes still votes, and all members may share that alarm.
+    /// Whether the member serves, keeps up, and is not about to be stopped. Alarms do not count: a
+    /// member that refuses writes still votes, and all members may share that alarm.
     pub(super) fn is_available(&self, id: ServerId) -> bool {
         let is_fit = |member: &Member| member.is_in_quorum() && !member.is_lagging;
         self.survey.member(id).is_some_and(is_fit) && !self.drained().contains(&id)
@@ -124,8 +124,8 @@ impl<'a> Ensemble<'a> {
             .map_err(Failure::transient)
     }
 
-    /// Prefers the members that the operator has named, and then voters: a new member may lack the
-    /// super user's digest.
+    /// Returns the client addresses of the best serving members that match. Prefers the members
+    /// that the operator has named, and then voters: a new member may lack the super user's digest.
     fn addresses(&self, matches: impl Fn(&Member) -> bool) -> Vec<Address> {
         let given = self.remote.addresses();
         let members = self.survey.serving().filter(|member| matches(member));
@@ -192,6 +192,7 @@ impl<'a> Ensemble<'a> {
             .map_err(Failure::transient)
     }
 
+    /// Fails with instructions if a member other than `except` reports that reconfiguration is off.
     /// A member without `reconfigEnabled` would ignore a change, and go on counting the old voters.
     pub(super) fn check_reconfig_enabled(&self, except: Option<ServerId>) -> Result<(), Failure> {
         let is_off = |report: &Report| {
@@ -252,8 +253,8 @@ impl<'a> Ensemble<'a> {
 
 pub(super) const NO_NEW_QUORUM: &str = "too few voters of the new configuration follow the leader";
 
-/// Asks a Ferrokeeper member for the result of a hand-over, which needs the same right and changes
-/// nothing.
+/// Whether the session has the right to reconfigure. Asks a Ferrokeeper member for the result of a
+/// hand-over, which needs the same right and changes nothing.
 pub(super) fn may_reconfigure(client: &Client) -> Result<bool, Failure> {
     let request = HandOverRequest {
         begins: false,
@@ -279,7 +280,8 @@ pub(super) fn check_member(membership: &Membership, id: ServerId) -> Result<(), 
     bail!("server {id} is not a member: the members are {ids}")
 }
 
-/// With groups, a change has to name all members, groups and weights.
+/// Fails for an ensemble with groups. With groups, a change has to name all members, groups and
+/// weights.
 pub(super) fn check_no_groups(membership: &Membership) -> Result<(), String> {
     if membership.is_hierarchical() {
         return Err("this ensemble has groups and weights: write the whole new configuration to a file, and use \

@@ -25,8 +25,8 @@ use crate::common::text;
 use crate::common::time;
 
 pub(super) const ROUND: Duration = Duration::from_millis(200);
-/// Java's client waits for up to two seconds before it tries the same address again, and needs two
-/// attempts.
+/// How long to wait for disconnected clients that may come back. Java's client waits for up to two
+/// seconds before it tries the same address again, and needs two attempts.
 pub(super) const RETURN_TIME: Duration = Duration::from_secs(4);
 
 #[derive(Debug, PartialEq, Args)]
@@ -118,8 +118,8 @@ fn claim(ensemble: &mut Ensemble<'_>, id: ServerId, membership: &Membership) -> 
     checked
 }
 
-/// A drained member is about to be stopped, so the quorum must not need that member, nor one that
-/// is drained already.
+/// Fails unless the available voters form a quorum without this member. A drained member is about
+/// to be stopped, so the quorum must not need that member, nor one that is drained already.
 fn check_spare(
     membership: &Membership,
     id: ServerId,
@@ -178,11 +178,14 @@ pub(super) fn failure(error: AdminError) -> Failure {
 struct Shedding {
     began: Instant,
     over: Duration,
-    /// `closed` and `closed_local` are sums, and the rest is from the last response.
+    /// The counts so far. `closed` and `closed_local` are sums, and the rest is from the last
+    /// response.
     counts: DrainResponse,
 }
 
 impl Shedding {
+    /// Disconnects the clients, spread evenly over the time `over`. Then waits up to
+    /// [`RETURN_TIME`], to count the clients that find no other server and come back.
     fn run(&mut self, client: &Client, progress: &Progress) -> Result<(), Failure> {
         self.close(client, 0)?;
         while self.counts.remaining > 0 {

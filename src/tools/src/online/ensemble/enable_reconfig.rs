@@ -27,7 +27,8 @@ pub(super) fn instruct(ensemble: &Ensemble<'_>) -> Error {
     ))
 }
 
-/// With `--output json` the steps are data, and are printed here.
+/// Returns the steps that enable reconfiguration, with a super user's digest if the tool's session
+/// lacks the right to reconfigure. With `--output json` the steps are data, and are printed here.
 fn steps(ensemble: &Ensemble<'_>, order: &[ServerId]) -> Result<String> {
     let mut settings = "reconfigEnabled=true\nstandaloneEnabled=false\n".to_owned();
     let mut notes = String::new();

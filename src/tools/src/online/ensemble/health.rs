@@ -24,9 +24,14 @@ use crate::common::text::{self, Table, cell};
 const UNAVAILABLE: u8 = 3;
 /// A member that has lost its quorum says so after this long.
 const LOSS_DETECTION: Duration = Duration::from_secs(3);
-/// Enough for a self-check that is under way and for the next one, if the probes of both time out.
+/// How long to wait for the self-checks. Enough for a self-check that is under way and for the next
+/// one, if the probes of both time out.
 const CHECKS_TIMEOUT: Duration = Duration::from_secs(25);
 
+/// Surveys the ensemble, prints the result, and ends with the exit code of the verdict. With `wait`
+/// or `stopping` the command is a gate before a restart: the ensemble must have been healthy in two
+/// surveys in a row, the self-checks must be newer than the command, and nothing may speak against
+/// the restart. `wait` repeats the survey for that long.
 pub(super) fn run(
     remote: &mut Remote,
     wait: Option<Duration>,
@@ -333,7 +338,8 @@ struct Note {
     text: String,
 }
 
-/// Critical ones first. Members with the same note share one.
+/// Collects the alarms, warnings and notes below the table, the critical ones first. Members with
+/// the same note share one.
 fn notes(survey: &Survey) -> Vec<Note> {
     let mut notes: Vec<Note> = Vec::new();
     let mut add = |severity: &str, about: String, text: String| match notes

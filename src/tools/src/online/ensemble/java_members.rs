@@ -5,8 +5,8 @@ use config::Config;
 use super::survey::Survey;
 use crate::common::remote::Remote;
 
-/// Returns warnings, if Java members respond. Java tells its version but not `snapshotSizeFactor`,
-/// so this member's configuration stands for theirs.
+/// Surveys the ensemble, and returns warnings about the Java members that respond. Java tells its
+/// version but not `snapshotSizeFactor`, so this member's configuration stands for theirs.
 pub fn check(config: &Config) -> Vec<String> {
     let remote = Remote::default().at_file(config);
     let survey = remote.map(|remote| Survey::take(&remote));
@@ -42,7 +42,7 @@ pub fn check(config: &Config) -> Vec<String> {
     warnings
 }
 
-/// `[3, 9, 4]` for `3.9.4-c26634f`.
+/// Parses the first three numbers of a version: `[3, 9, 4]` for `3.9.4-c26634f`.
 pub fn numbers(version: &str) -> Vec<u32> {
     let parts = version.split(|c: char| !c.is_ascii_digit());
     parts.filter_map(|part| part.parse().ok()).take(3).collect()

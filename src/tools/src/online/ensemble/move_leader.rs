@@ -44,6 +44,7 @@ pub(super) fn run(arguments: &MoveLeaderArgs, environment: &Environment) -> Resu
     remote.output.print(text, json!({ "leader": leader }))
 }
 
+/// Begins a hand-over to `wanted`, or to a voter that the leader chooses, and polls for the result.
 /// Returns the id of the new leader.
 pub(crate) fn hand_over(client: &Client, wanted: Option<ServerId>) -> Result<ServerId> {
     let to = wanted.unwrap_or(ANY_SERVER);

@@ -29,8 +29,8 @@ use crate::common::time;
 
 /// A member may differ from the mean by a tenth, or by this many clients.
 const TOLERANCE_MIN: i32 = 20;
-/// Backpressure, whatever `--over` says: a client that waits behind too many others may lose its
-/// session.
+/// The maximum number of clients that are reconnecting at once. Backpressure, whatever `--over`
+/// says: a client that waits behind too many others may lose its session.
 const RECONNECTING_MAX: i64 = 500;
 
 #[derive(Debug, PartialEq, Args)]
@@ -135,7 +135,8 @@ impl Spread {
         (RECONNECTING_MAX - reconnecting) as i32
     }
 
-    /// Rounded up, so that there is a place for every client.
+    /// Returns the mean number of clients per member, rounded up so that there is a place for every
+    /// client.
     fn mean(&self) -> i32 {
         (self.total() as f64 / self.0.len() as f64).ceil() as i32
     }

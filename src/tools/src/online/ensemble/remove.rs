@@ -82,6 +82,8 @@ pub(super) fn run(arguments: &RemoveArgs, environment: &Environment) -> Result<(
         .print(text, change::result_json(id, &membership))
 }
 
+/// Checks that the member can be removed: the ensemble has no groups, and the remaining voters that
+/// are available form a quorum.
 fn check(
     current: &Membership,
     id: ServerId,

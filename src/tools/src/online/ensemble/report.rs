@@ -13,7 +13,7 @@ use proto::membership::Membership;
 
 use crate::common::remote::{Address, Remote};
 
-/// What a frozen member costs.
+/// The timeout of one query, and so the delay that a frozen member causes.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Probe for Remote {
@@ -49,7 +49,8 @@ impl Probe for Remote {
         })
     }
 
-    /// `None` if the member does not relay reports, as Java does not.
+    /// Asks a member for the others' reports with `mbrs`. `None` if the member does not relay
+    /// reports, as Java does not.
     fn relayed_reports(&self, address: &Address) -> Option<Vec<RelayedReport>> {
         if !self.accepts_relayed_reports {
             return None;
@@ -57,7 +58,8 @@ impl Probe for Remote {
         serde_json::from_str(&self.ask(address, Command::Mbrs).ok()?).ok()
     }
 
-    /// From `conf` if that is allowed, and otherwise in a session.
+    /// Reads a Java member's id and membership: from `conf` if that is allowed, and otherwise in a
+    /// session.
     fn identify_java(&self, address: &Address) -> Option<(ServerId, Membership)> {
         let conf = self.ask_within(address, Command::Conf, TIMEOUT).ok()?;
         of_conf(&conf).or_else(|| {

@@ -52,7 +52,8 @@ pub(crate) fn run(arguments: &KillArgs, environment: &Environment) -> Result<()>
     remote.output.print(text, json)
 }
 
-/// Returns once the session has ended. False if the session did not exist.
+/// Kills a session, and retries through elections. Returns once the session has ended, or false if
+/// the session did not exist.
 pub(crate) fn kill(remote: &Remote, session: SessionId) -> Result<bool> {
     let began = Instant::now();
     let progress = Progress::new(format!("killing session {session}"), 0);
@@ -99,6 +100,9 @@ impl From<AdminError> for Failure {
 }
 
 impl Kill<'_> {
+    /// Makes one attempt: revokes the session at the leader, disconnects the client at every
+    /// member, and then closes the session at the leader. A local session ends with the disconnect.
+    /// Returns whether the session existed.
     fn attempt(&mut self) -> Result<bool, Failure> {
         let survey = Survey::take(self.remote);
         let leader = self.remote.admin_session(leader(&survey)?);
@@ -141,7 +145,8 @@ impl Kill<'_> {
         Ok(true)
     }
 
-    /// Returns whether the leader has the session.
+    /// Revokes the session at the leader, and records the session's timeout. Returns whether the
+    /// leader has the session.
     fn revoke(&mut self, leader: &Client) -> Result<bool, AdminError> {
         let timeout_ms: i64 = leader.ask(AdminCommand::REVOKE_SESSION, &self.session)?;
         let timeout = u64::try_from(timeout_ms).ok().map(Duration::from_millis);
@@ -149,7 +154,8 @@ impl Kill<'_> {
         Ok(timeout.is_some())
     }
 
-    /// Returns whether the member had the session's connection.
+    /// Closes the session's connection at one member. Returns whether the member had the session's
+    /// connection.
     fn disconnect(&self, member: &Member) -> Result<bool, AskError> {
         let client = self.remote.admin_session(member)?;
         // The sync closes a connection that the client has left for another member.

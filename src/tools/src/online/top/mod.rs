@@ -59,7 +59,8 @@ pub struct TopArgs {
     remote: RemoteArgs,
 }
 
-/// The server samples paths by the second, and remembers a minute.
+/// Parses `--interval`, which is between a second and a minute. The server samples paths by the
+/// second, and remembers a minute.
 fn interval(text: &str) -> Result<Duration, String> {
     let interval = time::duration(text)?;
     if !(Duration::from_secs(1)..=telemetry::hot_paths::WINDOW_MAX).contains(&interval) {

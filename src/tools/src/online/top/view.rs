@@ -14,7 +14,8 @@ use telemetry::hot_paths::HotPath;
 use super::sample::Sample;
 use crate::common::text::{Table, cell, escaped};
 
-/// A client chooses the length of its names.
+/// The width at which a client's user names are truncated. A client chooses the length of its
+/// names.
 const USERS_CHARS_MAX: usize = 40;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -153,7 +154,7 @@ impl View {
         });
     }
 
-    /// Whole lines, for a terminal.
+    /// Returns the warnings as whole lines, escaped for a terminal.
     pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
         let warnings = self.warnings.iter();
         warnings.map(|text| format!("warning: {}\n", escaped(text)))
@@ -279,7 +280,7 @@ fn host_of(address: &str) -> String {
     host.parse().map_or_else(|_| host.to_owned(), canonical)
 }
 
-/// Two decimals, and none for a whole number.
+/// Rounds a rate for JSON: two decimals, and none for a whole number.
 fn rounded(per_s: f64) -> Value {
     match (per_s * 100.0).round() as u64 {
         hundredths if hundredths % 100 == 0 => json!(hundredths / 100),

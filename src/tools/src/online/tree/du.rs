@@ -76,7 +76,8 @@ pub(super) fn run(arguments: &DuArgs, source: Source) -> Result<()> {
 #[derive(Debug, Default, Serialize)]
 struct Subtree {
     path: String,
-    /// Paths and data. Without the paths, a million empty znodes would seem to take no space.
+    /// The size of the paths and the data. Without the paths, a million empty znodes would seem to
+    /// take no space.
     bytes: u64,
     data_bytes: u64,
     znodes: u64,

@@ -123,7 +123,7 @@ fn line(Znode { path, stat, .. }: &Znode, is_json: bool, is_long: bool) -> Strin
     row([&size, &children, &time, &owner, &path])
 }
 
-/// The widths are fixed, because rows are printed as they are found.
+/// Formats one row of `--long`. The widths are fixed, because rows are printed as they are found.
 fn row([size, children, time, owner, path]: [&str; 5]) -> String {
     format!("{size:>8}  {children:>8}  {time:<28}  {owner:<18}  {path}")
 }
@@ -157,7 +157,8 @@ fn is_open(entries: &[Acl<'_>], perms: i32) -> bool {
     entries.is_empty() || entries.iter().any(grants)
 }
 
-/// Backtracks only to the last `*`, so the time is at most the product of the lengths.
+/// Whether the name matches a pattern with `*` and `?`. Backtracks only to the last `*`, so the
+/// time is at most the product of the lengths.
 fn glob_matches(pattern: &str, name: &str) -> bool {
     let mut pattern = pattern.chars();
     let mut name = name.chars();

@@ -31,7 +31,8 @@ use super::source::Znode;
 use crate::common::error::bail;
 
 const VERSION: i64 = 1;
-/// Far above any `jute.maxbuffer` in use. Keeps a file that is no dump from filling the memory.
+/// The longest line, which is far above any `jute.maxbuffer` in use. Keeps a file that is no dump
+/// from filling the memory.
 const LINE_BYTES_MAX: u64 = 1 << 30;
 
 pub(super) fn header(top: &str, zxid: Option<Zxid>) -> Value {
@@ -170,7 +171,7 @@ impl<R: BufRead> Reader<R> {
         Ok(reader)
     }
 
-    /// Not to be called after [`Line::End`].
+    /// Reads the next line of the dump. Not to be called after [`Line::End`].
     pub(crate) fn read(&mut self) -> Result<Line, String> {
         let truncated = |lines| format!("the dump is truncated after line {lines}: dump again");
         if !self.read_line()? {
@@ -199,7 +200,7 @@ impl<R: BufRead> Reader<R> {
         Ok(line)
     }
 
-    /// Skips blank lines. Returns false at the end of the input.
+    /// Reads the next line that is not blank into `line`. Returns false at the end of the input.
     fn read_line(&mut self) -> Result<bool, String> {
         loop {
             self.line.clear();

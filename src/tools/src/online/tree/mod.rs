@@ -78,7 +78,7 @@ pub(crate) fn run(tool: &TreeTool, environment: &Environment) -> Result<()> {
     }
 }
 
-/// Accepts the trailing slash that a directory would have.
+/// Validates a path argument. Accepts the trailing slash that a directory would have.
 pub(crate) fn path(text: &str) -> Result<String, client::path::PathError> {
     let trimmed = text.strip_suffix('/').filter(|path| !path.is_empty());
     crate::common::arguments::path(trimmed.unwrap_or(text))

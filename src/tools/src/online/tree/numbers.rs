@@ -3,9 +3,11 @@
 pub(super) use proto::additions::raise::{Number, counter};
 
 const DIGITS: usize = 10;
-/// A server may create children after a dump has read the parent's stat.
+/// How far a child's number may be above the dumped counter. A server may create children after a
+/// dump has read the parent's stat.
 const CREATED_MEANWHILE_MAX: i64 = 10_000;
-/// Without the parent's stat, a leading zero tells a sequence number from a timestamp.
+/// The highest number of ten digits with a leading zero. Without the parent's stat, a leading zero
+/// tells a sequence number from a timestamp.
 const WITH_LEADING_ZERO_MAX: i64 = 999_999_999;
 
 /// The number at the end of a child's name, if the parent's counter can have produced that number.

@@ -82,7 +82,7 @@ impl SourceArgs {
         })
     }
 
-    /// Returns `None` for a live server.
+    /// Finds the files to read. Returns `None` for a live server.
     fn files(&self, target: Target, environment: &Environment) -> Result<Option<Files>> {
         if self.from.is_none() && target == Target::End && self.quarantine.name.is_none() {
             return Ok(None);
@@ -147,7 +147,8 @@ pub(super) struct Scope {
 
 pub(super) type Visit<'a> = &'a mut dyn FnMut(WalkEntry) -> Result<()>;
 
-/// For the result of [`Source::walk`].
+/// Fails with the exit code for an incomplete result if [`Source::walk`] has found unreadable
+/// znodes.
 pub(super) fn check_complete(unreadable: u64) -> Result<()> {
     match unreadable {
         0 => Ok(()),
@@ -195,7 +196,8 @@ impl Source {
         counters
     }
 
-    /// Returns the number of unreadable znodes.
+    /// Visits the subtree in pre-order, and fails if the top does not exist. Returns the number of
+    /// unreadable znodes.
     pub(crate) fn walk(
         &self,
         scope: Scope,

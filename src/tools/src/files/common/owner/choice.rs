@@ -18,7 +18,7 @@ pub(super) struct Evidence {
     pub gid: Gid,
 }
 
-/// The strongest kind comes first.
+/// What a piece of evidence is. The strongest kind comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     /// `version-2` or `ferrokeeper`. A link counts before its target.
@@ -40,8 +40,8 @@ pub(super) enum Choice {
     RefuseLink(Evidence),
 }
 
-/// The strongest evidence of another user than root names the owner. A mere directory matters only
-/// for new files.
+/// Decides whether root stays root, becomes the owner of the data, or refuses. The strongest
+/// evidence of another user than root names the owner. A mere directory matters only for new files.
 ///
 /// A root without capabilities cannot change its user. That root may read, and may write where the
 /// data is its own, as the server in such a container does.
@@ -67,6 +67,7 @@ pub(super) fn choose(
 }
 
 impl Evidence {
+    /// Lists the owners of the data in `dir`, of `dir` itself, and of each link on the way there.
     pub(super) fn collect(dir: &Path) -> Vec<Evidence> {
         let mut all = Vec::new();
         let mut add = |kind, path: &Path, found: Option<Metadata>| {

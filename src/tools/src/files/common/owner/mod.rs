@@ -77,6 +77,8 @@ impl Owner {
         Ok((owner, config))
     }
 
+    /// Finds the user as whom to access `dirs`, and the paths by which that user reaches them. A
+    /// process that is not root's keeps its user.
     fn find<const N: usize>(
         mut dirs: [PathBuf; N],
         access: Access,

@@ -70,7 +70,7 @@ enum Outcome {
 pub(super) struct Advancer<'a> {
     client: &'a Client,
     method: Method,
-    /// Halved when a multi fails as a whole.
+    /// The size limit of a multi. Halved when a multi fails as a whole.
     multi_bytes: usize,
 }
 

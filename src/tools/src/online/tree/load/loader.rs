@@ -55,8 +55,8 @@ pub(super) struct Loader<'a> {
     queue: VecDeque<DumpRecord>,
     queued_bytes: usize,
     last_queued: String,
-    /// Halved when a batch fails, in case the server's `jute.maxbuffer` is small. Grows back
-    /// slowly.
+    /// The size limit of a batch. Halved when a batch fails, in case the server's `jute.maxbuffer`
+    /// is small. Grows back slowly.
     batch_bytes: usize,
     advancer: Advancer<'a>,
     pub ancestors: Ancestors,
@@ -137,6 +137,8 @@ impl<'a> Loader<'a> {
         Ok(())
     }
 
+    /// Queues a znode, after any ancestors that the previous znode does not share. Skips the znodes
+    /// of `/zookeeper`, and refuses an ACL whose digests the dump lacks.
     fn enqueue(&mut self, mut record: DumpRecord) -> Result<()> {
         if is_within(&self.client.prepend_chroot(&record.path), "/zookeeper") {
             self.totals.reserved += 1;
@@ -228,6 +230,8 @@ impl<'a> Loader<'a> {
             .collect()
     }
 
+    /// Reads the batch's znodes from the server, and decides the step for each. A znode below one
+    /// that this load has created is not read, except in a retry.
     fn compare(&self, batch: &[&DumpRecord], is_retry: bool) -> Result<Vec<Step>, ErrorCode> {
         let begin = |record: &&DumpRecord| {
             let path = &record.path;
@@ -267,7 +271,8 @@ impl<'a> Loader<'a> {
         Ok(steps)
     }
 
-    /// The error has the path of the znode that failed, or else of the first one.
+    /// Sends the batch's creates and data writes atomically, except in the checking pass. The error
+    /// has the path of the znode that failed, or else of the first one.
     fn write<'r>(
         &self,
         batch: &[&'r DumpRecord],
@@ -297,6 +302,8 @@ impl<'a> Loader<'a> {
         })
     }
 
+    /// Restores the numbers, and then sets the final ACLs, of znodes whose descendants are all
+    /// loaded.
     fn finish_parents(&mut self, parents: &[Parent]) -> Result<()> {
         self.restore_numbers(parents)?;
         let acls = parents
@@ -356,8 +363,8 @@ impl<'a> Loader<'a> {
         self.totals.count_reset(*number);
     }
 
-    /// A final ACL may end the load's permission to set the ACL, so NoAuth after a lost response
-    /// means success.
+    /// Sets these ACLs, except in the checking pass. A final ACL may end the load's permission to
+    /// set the ACL, so NoAuth after a lost response means success.
     fn set_acls(&self, acls: &[(&str, Vec<Acl<'_>>)], stage: AclStage) -> Result<()> {
         if self.pass == Pass::Check {
             return Ok(());

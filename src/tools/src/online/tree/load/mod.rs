@@ -28,8 +28,8 @@ use crate::common::error::{Error, Result};
 use crate::common::remote::{Remote, RemoteArgs};
 use crate::common::text;
 
-/// A multi of this size delays other clients by about a millisecond, and is far below the default
-/// `jute.maxbuffer`.
+/// The maximum number of znodes in one batch. A multi of this size delays other clients by about a
+/// millisecond, and is far below the default `jute.maxbuffer`.
 const BATCH_ZNODES: usize = 250;
 const BATCH_BYTES: usize = 128 << 10;
 

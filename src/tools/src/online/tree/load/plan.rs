@@ -89,6 +89,8 @@ pub(super) struct Step {
 }
 
 impl Step {
+    /// Returns the step that creates a znode. The final ACL is deferred if that ACL could keep the
+    /// load from creating children, or from advancing a number.
     pub(crate) fn missing(record: &DumpRecord) -> Step {
         let is_parent = record.may_have_children || record.counter > Some(0);
         let forbids_children = is_parent && !lets_anybody(record, PARENT_PERMS);
@@ -121,6 +123,9 @@ impl Step {
         }
     }
 
+    /// Returns the step for a znode that exists and is readable. A differing znode is overwritten
+    /// only with `overwrite`, and never if ephemeral. An ACL that an interrupted load has left
+    /// counts as equal, and is finished unless the znode is kept with other data.
     pub(crate) fn existing(
         record: &DumpRecord,
         data: &[u8],
@@ -169,6 +174,8 @@ impl Step {
         self.sets_data && self.sets_acl
     }
 
+    /// Returns the ACL that the znode has while the load works below the znode: that of the dump,
+    /// and an entry for the load if the final ACL comes later.
     pub(crate) fn initial_acl<'a>(&self, record: &'a DumpRecord) -> Vec<Acl<'a>> {
         let temporary = || acl::entry("auth", "", perm::ALL);
         let acl = record.acl.iter().cloned();
@@ -193,7 +200,8 @@ fn user<'a>(entry: &'a Acl<'_>) -> &'a str {
     digest::user_of(entry.id.id.or_empty())
 }
 
-/// A masked digest is compared by its user.
+/// Whether two ACLs have the same entries in the same order. A masked digest is compared by its
+/// user.
 fn is_same_acl(found: &[Acl<'_>], wanted: &[Acl<'_>]) -> bool {
     let is_same = |(found, wanted): (&Acl<'_>, &Acl<'_>)| {
         found.perms == wanted.perms
