@@ -167,7 +167,7 @@ impl DynamicFiles {
         }
     }
 
-    /// For a zoo.cfg that cannot be replaced.
+    /// Keeps the files in dataDir, for a zoo.cfg that cannot be replaced.
     pub fn in_data_dir(data_dir: &Path, id: ServerId) -> Self {
         DynamicFiles {
             base: in_data_dir(data_dir),

@@ -59,7 +59,9 @@ impl Sources {
     }
 }
 
-/// `missing` decides whether a missing dynamic file is an error.
+/// Reads zoo.cfg, the membership files and myid. A membership file in dataDir takes precedence,
+/// unless the file that zoo.cfg names has a higher version. `missing` decides whether a missing
+/// dynamic file is an error.
 pub(crate) fn read(
     path: &Path,
     mut missing: impl FnMut(ConfigError) -> Result<(), ConfigError>,

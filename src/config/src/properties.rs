@@ -116,7 +116,7 @@ fn split_key(line: &str) -> (&str, &str) {
     (line, "")
 }
 
-/// `None` if a `\u` escape is malformed.
+/// Resolves the backslash escapes. `None` if a `\u` escape is malformed.
 fn unescape(text: &str) -> Option<String> {
     // Java writes characters above U+FFFF as two escapes, so the text is collected in UTF-16.
     let mut units: Vec<u16> = Vec::new();

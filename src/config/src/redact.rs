@@ -39,7 +39,8 @@ pub(super) fn text(text: &str) -> String {
     )
 }
 
-/// Preserves comments and layout. Handles multi-line values.
+/// Redacts the values of secret keys line by line. Preserves comments and layout. Handles
+/// multi-line values.
 fn line_by_line(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut hides = false;

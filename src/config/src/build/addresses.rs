@@ -52,8 +52,9 @@ fn listen_address(port_key: &str, host_key: &str, r: &mut Reader<'_>) -> Option<
     is_set.then(|| ListenAddress::new(bare, port))
 }
 
-/// Java resolves host names before comparing addresses. This module cannot resolve, so a name
-/// matches any address.
+/// Whether a client address in zoo.cfg may be the same as the one in the server's line. Java
+/// resolves host names before comparing addresses. This module cannot resolve, so a name matches
+/// any address.
 fn agrees(from_file: &ListenAddress, line: &ListenAddress) -> bool {
     let is_name = |address: &ListenAddress| {
         let host = address.host.as_deref();
@@ -124,6 +125,7 @@ pub(super) fn for_clients(
     (plain, secure)
 }
 
+/// Reads the tick, and the minimum and maximum session timeouts, which default to 2 and 20 ticks.
 pub(super) fn session_times(r: &mut Reader<'_>) -> (Duration, Duration, Duration) {
     let tick = match r.text("tickTime").and_then(values::integer) {
         Some(0) => {

@@ -33,7 +33,8 @@ const PROVIDERS: &[&str] = &[
     "EnsembleAuthenticationProvider",
 ];
 
-/// `has_tls`: clients may connect over TLS, which enables the x509 scheme.
+/// Reads the authentication settings. With `has_tls`, clients may connect over TLS, which enables
+/// the x509 scheme.
 pub(super) fn auth(has_tls: bool, r: &mut Reader<'_>) -> Auth {
     let mut provider_classes = Vec::new();
     for (suffix, setting) in r.family("authProvider.") {

@@ -81,8 +81,9 @@ fn warn_once(reason: &'static str, r: &mut Reader<'_>) {
     r.report(impact, first, text);
 }
 
-/// Two keys are harmless: `preAllocSize` only tunes Java's log, and Java members need
-/// `snapshotSizeFactor` in a migration.
+/// Returns the impact of ignoring these keys, which is a warning unless all are harmless. Two keys
+/// are harmless: `preAllocSize` only tunes Java's log, and Java members need `snapshotSizeFactor`
+/// in a migration.
 fn impact_of_ignoring<'a>(names: impl IntoIterator<Item = &'a str>) -> Impact {
     let is_harmless = |name| matches!(name, "preAllocSize" | "snapshotSizeFactor");
     if names.into_iter().all(is_harmless) {

@@ -45,8 +45,9 @@ pub(super) fn request_throttle(r: &mut Reader<'_>) -> Option<RequestThrottleSett
     (settings.requests_max > 0).then_some(settings)
 }
 
-/// The keys count global sessions rather than tokens, so capacity and refill are multiplied by the
-/// weight of a global session.
+/// Reads the connection throttle, or returns `None` if the throttle is off. The keys count global
+/// sessions rather than tokens, so capacity and refill are multiplied by the weight of a global
+/// session.
 pub(super) fn connection_throttle(
     has_local_sessions: bool,
     r: &mut Reader<'_>,

@@ -64,6 +64,8 @@ pub(super) fn files(r: &mut Reader<'_>) -> Files {
     }
 }
 
+/// Reads how long old snapshots and logs are kept. An unset key gives zero, and the value 0 gives
+/// `None`, which keeps all files.
 pub(super) fn log_retention(r: &mut Reader<'_>) -> Option<Duration> {
     let expected = "a number of hours, or a number with one of the units ms s m h d";
     let key = "autopurge.purgeInterval";
@@ -85,8 +87,8 @@ pub(super) fn log_retention(r: &mut Reader<'_>) -> Option<Duration> {
     (count > 0).then(|| millis(count))
 }
 
-/// Java's AdminServer listens on every address by default, which many people have reported as a
-/// problem.
+/// The AdminServer's default address. Java's AdminServer listens on every address by default, which
+/// many people have reported as a problem.
 const ADMIN_HOST: &str = "127.0.0.1";
 
 pub(super) fn admin(r: &mut Reader<'_>) -> Admin {

@@ -56,7 +56,8 @@ fn kerberos(r: &mut Reader<'_>) -> Kerberos {
     }
 }
 
-/// The JVM also accepts a URL here, and a leading `=`, which means that no other file is used.
+/// Reads the path of a file. The JVM also accepts a URL here, and a leading `=`, which means that
+/// no other file is used.
 fn path(key: &str, r: &mut Reader<'_>) -> Option<PathBuf> {
     let given = r.nonempty(key)?;
     let name = given.trim_prefix('=');

@@ -50,7 +50,8 @@ const QUORUM: Names = Names {
     client_auth: None,
 };
 
-/// `None` if no port uses TLS. `may_get_port`: a reconfiguration may add one.
+/// Reads the TLS settings for clients. `None` if no port uses TLS. With `may_get_port`, a
+/// reconfiguration may add one.
 pub(super) fn client(
     has_secure_port: bool,
     may_get_port: bool,
@@ -87,7 +88,8 @@ pub(super) fn client(
     })
 }
 
-/// Without a key store, Java still starts and accepts only plaintext.
+/// Whether the port unification that `key` asks for takes effect, which needs a key store. Without
+/// a key store, Java still starts and accepts only plaintext.
 fn is_unified(key: &str, names: &Names, r: &mut Reader<'_>) -> bool {
     let is_wanted = r.boolean(key, false);
     let store = format!("{}.location", names.key_store);
@@ -99,7 +101,8 @@ fn is_unified(key: &str, names: &Names, r: &mut Reader<'_>) -> bool {
     is_wanted && has_store
 }
 
-/// `None` if quorum connections are plaintext only.
+/// Reads the TLS settings for connections between members. `None` if quorum connections are
+/// plaintext only.
 pub(super) fn quorum(is_member: bool, r: &mut Reader<'_>) -> Option<QuorumTls> {
     let dials = r.boolean("sslQuorum", false);
     let unified = is_unified("portUnification", &QUORUM, r);
@@ -128,8 +131,8 @@ pub(super) fn quorum(is_member: bool, r: &mut Reader<'_>) -> Option<QuorumTls> {
     })
 }
 
-/// The AdminServer uses the quorum stores, but has its own rules. `required_by` is the key that
-/// enables TLS.
+/// Reads the AdminServer's TLS settings. The AdminServer uses the quorum stores, but has its own
+/// rules. `required_by` is the key that enables TLS.
 pub(super) fn admin(
     required_by: &str,
     needs_certificates: bool,
@@ -180,8 +183,8 @@ pub(super) fn admin_users(admin: &Tls, r: &mut Reader<'_>) -> Option<Tls> {
     })
 }
 
-/// The Prometheus port has its own stores and fewer keys. `required_by` is the key that enables
-/// TLS.
+/// Reads the TLS settings of the Prometheus port. The Prometheus port has its own stores and fewer
+/// keys. `required_by` is the key that enables TLS.
 pub(super) fn metrics(required_by: Option<&str>, r: &mut Reader<'_>) -> Option<Tls> {
     const KEYS: &str = "metricsProvider.ssl.keyStore";
     const TRUST: &str = "metricsProvider.ssl.trustStore";
@@ -343,6 +346,8 @@ fn store(key: &'static str, is_used: bool, r: &mut Reader<'_>) -> Option<TlsStor
     store_with(key, password_path, is_used, r)
 }
 
+/// Reads the settings of the store with the prefix `key`. Returns `None` if the store is unused or
+/// has no location, and after reporting an unknown format.
 fn store_with(
     key: &'static str,
     password_path: Option<String>,
@@ -397,8 +402,8 @@ fn store_with(
     })
 }
 
-/// `enabledProtocols` lists the protocol versions. If that key is unset, `protocol` gives the
-/// highest version.
+/// Reads which TLS versions are enabled. `enabledProtocols` lists the protocol versions. If that
+/// key is unset, `protocol` gives the highest version.
 fn protocols(protocol: &str, enabled: &str, is_used: bool, r: &mut Reader<'_>) -> TlsProtocols {
     let listed = r.text(enabled);
     let key = if listed.is_some() { enabled } else { protocol };
@@ -439,6 +444,8 @@ fn protocols(protocol: &str, enabled: &str, is_used: bool, r: &mut Reader<'_>) -
     }
 }
 
+/// Reads the cipher suites, and warns of unsupported ones. An empty result means all suites, which
+/// is also the fallback if no listed suite fits the enabled protocols.
 fn cipher_suites(
     key: &str,
     protocols: TlsProtocols,
