@@ -26,7 +26,8 @@ pub(crate) struct EndedSessions {
 }
 
 impl EndedSessions {
-    /// Call before a transaction is applied to `tree`.
+    /// Records the parents of the ephemerals that a closeSession is about to delete. Call before a
+    /// transaction is applied to `tree`.
     pub(crate) fn observe(&mut self, tree: &Tree, header: TxnHeader) {
         if header.op != OpCode::CLOSE_SESSION {
             return;

@@ -9,7 +9,7 @@ use crate::history::History;
 use crate::installation::Installation;
 
 const GIB: u64 = 1 << 30;
-/// A watch on a path of 60 bytes that no other session watches.
+/// The memory for a watch on a path of 60 bytes that no other session watches.
 const WATCH_BYTES: u64 = 200;
 const SPARE_DESCRIPTORS: u64 = 1000;
 
@@ -24,7 +24,8 @@ pub(crate) struct Fit {
 }
 
 impl Fit {
-    /// Also adds a step for whatever this machine lacks.
+    /// Estimates the memory, the disk space and the file descriptors from the largest tree and the
+    /// members' load. Also adds a step for whatever this machine lacks.
     pub(crate) fn estimate(
         installation: &Installation,
         history: &History,

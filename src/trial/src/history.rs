@@ -53,7 +53,8 @@ pub(crate) struct History {
 }
 
 impl History {
-    /// Fails if the server would refuse the files.
+    /// Loads the oldest readable snapshot, and opens the log after that snapshot. Fails if the
+    /// server would refuse the files.
     pub(crate) fn open(config: StorageConfig) -> Result<History, Error> {
         let progress = Progress::new("replaying transactions", 0);
         View::open(&config)?;
@@ -141,6 +142,8 @@ impl History {
         self.next.take().map_or_default(|(_, txn)| txn)
     }
 
+    /// Applies one of Java's transactions, and compares the tree's digest with the logged one. Of
+    /// consecutive mismatches only the first gets an example, and the rest are counted.
     pub(crate) fn apply<'t>(
         &mut self,
         txn: &'t [u8],
@@ -319,6 +322,8 @@ impl History {
         Ok(())
     }
 
+    /// Drops the snapshots that the replay has reached. If no digest could be compared so far, each
+    /// is loaded as the reference, which is compared as soon as the two trees agree.
     fn pass_snapshots(&mut self, findings: &mut Findings) {
         let needs_reference = !findings.has_compared(Subject::Digests);
         let applied = self.tree.applied_zxid();
@@ -347,6 +352,8 @@ impl History {
         }
     }
 
+    /// Records whether the reference equals the tree, and drops the reference. A difference counts
+    /// as unchecked while either tree may still be fuzzy.
     fn compare_with_reference(&mut self, findings: &mut Findings) {
         let Some((zxid, reference)) = self.reference.take() else {
             return;

@@ -202,6 +202,8 @@ impl<'a> Clients<'a> {
         self.open.remove(&conn);
     }
 
+    /// Triggers the watches for one change, and records the event at each watching connection: as
+    /// expected, as withheld for lack of READ, or as lost with a watch that Java has replaced.
     fn fire(&mut self, zxid: Zxid, kind: EventType, path: &str, acl: &AclList) {
         let tables: &[Table] = match kind {
             EventType::NODE_CHILDREN_CHANGED => &[Table::Child],

@@ -48,6 +48,7 @@ pub(super) fn path_of(exchange: &Exchange) -> &str {
     }
 }
 
+/// Compares Java's response with ours, and recognises the deliberate differences.
 pub(super) fn responses(exchange: &Exchange, ours: &Response) -> Outcome {
     let op = exchange.request.op;
     match (exchange.response.err, ours) {

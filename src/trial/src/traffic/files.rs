@@ -106,7 +106,7 @@ impl<'a> CaptureFiles<'a> {
 }
 
 impl<'a> OpenFile<'a> {
-    /// Returns `None` for a file without a segment.
+    /// Opens a capture, and reads the first segment. Returns `None` for a file without a segment.
     fn new(path: &'a Path) -> Result<Option<Self>, Error> {
         let file = File::open(path).map_err(in_file(path))?;
         let mut packets = Packets::new(file).map_err(in_file(path))?;

@@ -28,6 +28,8 @@ use crate::census::Census;
 use crate::findings::Findings;
 use crate::history::History;
 
+/// Replays the captured requests in the order of their zxids, and records each outcome in
+/// `findings`. Returns the census of the captured connections.
 pub(crate) fn compare(
     files: &[PathBuf],
     config: &Config,

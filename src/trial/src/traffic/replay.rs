@@ -86,6 +86,8 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
+    /// Runs one captured request, and records how the response and the preceding events compare
+    /// with Java's. Pings are not counted.
     fn compare(&mut self, conn: ConnId, exchange: &Exchange) -> Result<(), Error> {
         let op = exchange.request.op;
         let zxid = exchange.response.zxid;
@@ -196,6 +198,9 @@ impl<'a> Replay<'a> {
         diff::responses(exchange, &ours)
     }
 
+    /// Runs a read on the current tree, and compares the response with Java's. A difference counts
+    /// as unchecked if the capture may lack the identities or the earlier state that explain Java's
+    /// response.
     fn read(&mut self, conn: ConnId, op: Read, exchange: &Exchange) -> Outcome {
         let (client, watches) = self.clients.with_watches(conn);
         let mut events = Vec::new();
@@ -262,6 +267,9 @@ impl<'a> Replay<'a> {
         outcome
     }
 
+    /// Validates a write on the tree just before the write's zxid, and then applies Java's
+    /// transaction. Compares the transactions, and if those are equal, the responses. The inner
+    /// error says why the write could not be run.
     fn write(
         &mut self,
         conn: ConnId,
