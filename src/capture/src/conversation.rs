@@ -156,6 +156,9 @@ impl Conversation {
         Ok(())
     }
 
+    /// Matches a response to the oldest unanswered request with that xid, and emits the exchanges
+    /// that are now complete. If the response to a read or a write skips earlier requests, those
+    /// count as lost.
     fn pair(&mut self, header: ReplyHeader, body: &[u8]) {
         let awaits =
             |request: &Request| request.header.xid == header.xid && request.response.is_none();
@@ -193,6 +196,8 @@ impl Conversation {
         }
     }
 
+    /// Records that bytes of the connection are missing or unreadable. The first gap also marks the
+    /// connection as unreadable.
     fn note_gap(&mut self) {
         self.phase = Phase::Established;
         if !mem::replace(&mut self.has_gap, true) {

@@ -27,7 +27,7 @@ pub enum CaptureError {
 }
 
 pub struct Segment {
-    /// Since 1970, by the clock of the machine that has captured.
+    /// The time since 1970, by the clock of the machine that has captured.
     pub time: Duration,
     pub from: SocketAddr,
     pub to: SocketAddr,
@@ -90,6 +90,8 @@ impl<'r> Packets<'r> {
     }
 }
 
+/// Returns the TCP segment in a packet block, if any. A block that describes interfaces updates
+/// `interfaces` instead.
 fn read_block(
     block: PcapBlockOwned<'_>,
     interfaces: &mut Vec<Interface>,
@@ -139,6 +141,7 @@ fn read_block(
     Ok(None)
 }
 
+/// Strips the link layer's header, and parses the rest of the packet.
 fn slice(link: Linktype, frame: &[u8]) -> Result<Option<LaxSlicedPacket<'_>>, CaptureError> {
     let (type_at, header_bytes) = match link {
         Linktype::ETHERNET => (12, 14),

@@ -29,7 +29,8 @@ pub(crate) struct Stream {
 }
 
 impl Stream {
-    /// Takes the sequence number of the SYN.
+    /// Starts the stream at the SYN with this sequence number, so that the first frame's start is
+    /// known.
     pub(crate) fn begin(&mut self, sequence: u32) {
         if self.next.is_none() {
             self.next = Some(i64::from(sequence) + 1);
@@ -37,6 +38,8 @@ impl Stream {
         }
     }
 
+    /// Takes a segment's data, and returns the frames that are now complete. If too many segments
+    /// wait for a retransmission, the missing bytes before this segment become a gap.
     pub(crate) fn receive(&mut self, sequence: u32, payload: &[u8]) -> Vec<Piece> {
         if payload.is_empty() {
             return Vec::new();
@@ -57,7 +60,8 @@ impl Stream {
         self.deliver(lost_until)
     }
 
-    /// Takes the receiver's acknowledgement.
+    /// Takes the receiver's acknowledgement, and delivers the waiting segments up to there.
+    /// Acknowledged bytes that the capture lacks become a gap.
     pub(crate) fn acknowledge(&mut self, sequence: u32) -> Vec<Piece> {
         self.next
             .map_or_else(Vec::new, |next| self.deliver(extend(sequence, next)))
@@ -90,6 +94,8 @@ impl Stream {
         pieces
     }
 
+    /// Appends bytes that are next in order, and emits the complete frames. Emits a gap if the
+    /// start of a frame is unknown, or a length is invalid.
     fn split_frames(&mut self, bytes: &[u8], pieces: &mut Vec<Piece>) {
         let Some(mut buffer) = self
             .partial
