@@ -234,7 +234,8 @@ impl Container {
         Ok(generated)
     }
 
-    /// Writes zoo.cfg last, because a start that finds that file writes nothing.
+    /// Writes the JAAS file and zoo.cfg. zoo.cfg comes last, because a start that finds that file
+    /// writes nothing.
     pub(crate) fn write_zoo_cfg(&self, text: &impl ToString) -> Result<()> {
         self.write_jaas()?;
         write(&self.zoo_cfg_file(), &text.to_string())
@@ -298,8 +299,8 @@ pub(crate) fn write_secret(file: &Path, bytes: &[u8]) -> Result<()> {
         .with_context(|| cannot_write(file))
 }
 
-/// A start that finds zoo.cfg relies on the files that were written before it, also after a power
-/// cut.
+/// Writes the bytes, and syncs the file. A start that finds zoo.cfg relies on the files that were
+/// written before it, also after a power cut.
 fn write_and_sync(mut file: File, bytes: &[u8]) -> io::Result<()> {
     file.write_all(bytes)?;
     file.sync_all()

@@ -80,9 +80,9 @@ pub(crate) fn file_name(path: &Path) -> &str {
         .unwrap_or_default()
 }
 
-/// If this process is root's, it becomes the owner of the data, so that the old image can use the
-/// volume again. Volumes that the engine has made belong to root, so `data_dir` and `others` are
-/// first given to that owner.
+/// If this process runs as root, switches to the owner of the data, so that the old image can use
+/// the volume again. Volumes that the engine has made belong to root, so `data_dir` and `others`
+/// are first given to that owner.
 pub(crate) fn become_owner(data_dir: &Path, others: &[&Path]) -> Result<()> {
     const OFFICIAL_USER: (u32, u32) = (1000, 1000);
     const BITNAMI_USER: (u32, u32) = (1001, 0);

@@ -109,6 +109,7 @@ pub(crate) enum Refusal {
     Hidden(PathBuf),
 }
 
+/// Chooses both directories by the rules of this module, or refuses the start.
 pub(crate) fn choose(
     image: Image,
     request: &RequestedDirs,
@@ -138,6 +139,8 @@ struct Chooser<'a> {
 }
 
 impl Chooser<'_> {
+    /// Accepts the directories of a zoo.cfg, unless that dataDir has no data while a known
+    /// directory has.
     fn accept(&self, data: &Path, log: &Path) -> Result<Directories, Refusal> {
         let log_only = (log != data).then_some(log);
         if !self.has_data(data, log_only)
@@ -155,6 +158,8 @@ impl Chooser<'_> {
         })
     }
 
+    /// Chooses dataDir: the named directory if that has data, or else the only known directory with
+    /// data, or else a new one.
     fn data_dir(&self, named: Option<&Path>, named_log: Option<&Path>) -> Result<Choice, Refusal> {
         let has_data = |dir: &&Path| self.has_data(dir, named_log);
         let found = match named.filter(has_data) {
@@ -177,6 +182,8 @@ impl Chooser<'_> {
         Ok(self.new_dir(named, default, self.data_dirs()))
     }
 
+    /// Chooses dataLogDir: the named or default directory if that has a log, or else the only
+    /// directory with a log, or else a new one.
     fn log_dir(&self, named: Option<&Path>, data: &Path) -> Result<Choice, Refusal> {
         let default = self.default_log_dir(data);
         let known = LOG_DIRS.map(Path::new);
@@ -281,7 +288,8 @@ impl Chooser<'_> {
         self.volumes.states.get(dir).copied().unwrap_or_default()
     }
 
-    /// Some compose files mount only `version-2`, which has all data.
+    /// Whether the directory's `version-2` is on a volume that the user has mounted. Some compose
+    /// files mount only `version-2`, which has all data.
     fn is_on_user_volume(&self, dir: &Path) -> bool {
         self.volumes
             .mounts

@@ -25,9 +25,10 @@ const LIVE: &str = "/live";
 const NEW: &str = "new\n";
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: u64 = 4096;
-/// This many lookups miss one of ten name servers about once in a thousand starts.
+/// How often a pod looks up its own name. This many lookups miss one of ten name servers about once
+/// in a thousand starts.
 const LOOKUPS: usize = 64;
-/// A lookup and a route need some port, though nothing is sent.
+/// The port used for lookups. A lookup and a route need some port, though nothing is sent.
 const DISCARD_PORT: u16 = 9;
 
 /// Asks the server of a pod. A new pod has no server yet, and is unreachable here.

@@ -52,7 +52,8 @@ const USAGE: &str = "usage:
   ensemble.sh admin ARGS         runs `ferrokeeper ARGS` against the ensemble, as the user `super`";
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Shorter than the job's deadline, at which Kubernetes deletes the pod and its log.
+/// How long `shrink` keeps trying. Shorter than the job's deadline, at which Kubernetes deletes the
+/// pod and its log.
 const SHRINK_PATIENCE: Duration = Duration::from_mins(2);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 /// The file that requests a recovery at the next start, and has the option for `ensemble recover`.
@@ -161,8 +162,8 @@ impl ChartContainer {
         size.with_context(|| format!("cannot read the number of pods from {}", file.display()))
     }
 
-    /// `super:PASSWORD`. A seed is hashed, because it is a credential for Kubernetes and must not
-    /// leave the pod.
+    /// Returns the credentials `super:PASSWORD`. A seed is hashed, because it is a credential for
+    /// Kubernetes and must not leave the pod.
     fn credentials(&self) -> Result<String> {
         let password = match self.variables().get("ENSEMBLE_SEED") {
             Some(seed) => password_from(seed),
@@ -185,7 +186,8 @@ impl ChartContainer {
         Ok(variables)
     }
 
-    /// Our program, as the administrator's client.
+    /// Builds a `ferrokeeper` command that connects to the ensemble as the super user, with TLS if
+    /// the chart asks for that.
     fn tool(&self) -> Result<Command> {
         let mut variables = self.tool_variables()?;
 
@@ -377,7 +379,8 @@ impl ChartContainer {
         }
     }
 
-    /// Makes this pod the only member.
+    /// Shows what a recovery with this pod as the only member would do, and after the confirmation
+    /// restarts the container to run the recovery. Refuses while any pod serves.
     fn request_recovery(&self, confirmation: Confirmation) -> Result<()> {
         // The tool would not find a pod that was added while this one was down.
         if let Some(serving) = self.serving_pods()?.first() {

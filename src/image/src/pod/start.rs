@@ -26,6 +26,8 @@ use crate::volumes::{entries, file_name};
 /// An old volume may have its zoo.cfg under this name, if a start was interrupted there.
 const PREVIOUS_ZOO_CFG: &str = "zoo.cfg.before";
 
+/// Starts a member's pod: prepares the directories, finds the members, writes zoo.cfg, runs a
+/// requested recovery, spawns the process that gets the pod a vote, and executes the server.
 pub(super) fn start(mut chart: ChartContainer) -> Result<()> {
     let pod = chart.pod()?;
     let container = &mut chart.container;

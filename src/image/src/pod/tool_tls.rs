@@ -62,7 +62,8 @@ pub(super) fn client_flags(variables: &Variables) -> Result<String> {
     Ok(format!("-Dzookeeper.{}", flags.join(" -Dzookeeper.")))
 }
 
-/// As for a server, the PEM files of a Secret win over its key store.
+/// Locates the servers' key store. As for a server, the PEM files of a Secret win over its key
+/// store.
 fn key_store(variables: &Variables) -> Result<TlsStore> {
     let named: PathBuf = variables.parse("ZOO_TLS_CLIENT_KEYSTORE_FILE")?;
     let key_path = Some(named.with_file_name("tls.key")).filter(|key| key.is_file());

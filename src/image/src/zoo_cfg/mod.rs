@@ -99,6 +99,8 @@ impl ZooCfg {
         }
     }
 
+    /// Sets the keys that one variable stands for. An unknown variable of the images is recorded as
+    /// ignored, or fails if the name suggests a restriction of access.
     fn apply_variable(&mut self, name: &str, value: &str) -> Result<()> {
         if name == "ZOO_CFG_EXTRA" {
             for entry in value.split_ascii_whitespace() {
@@ -128,7 +130,9 @@ impl ZooCfg {
         Ok(())
     }
 
-    /// No image has a default for a feature's key, so a value that is already set is the user's.
+    /// Sets the keys of an enabled feature, and records each conflict with a setting or a flag of
+    /// the user. No image has a default for a feature's key, so a value that is already set is the
+    /// user's.
     fn apply_feature(&mut self, feature: &Feature, variables: &Variables) {
         let flags = SystemProperties::new(|name| variables.get(name).unwrap_or("").into(), []);
         let switch = feature.switch;
@@ -165,6 +169,7 @@ impl ZooCfg {
         }
     }
 
+    /// Applies the defaults of 3.4 if the variables or the data directory come from such an image.
     /// ZooKeeper 3.4 had no AdminServer that other hosts could reach, and allowed most four-letter
     /// commands.
     fn keep_defaults_of_3_4(&mut self, image: Image, variables: &Variables, data_dir: &Path) {
@@ -216,7 +221,9 @@ enum Conflict {
 }
 
 impl Conflict {
-    /// Takes the feature's own value, the user's setting, and the value of a JVM flag.
+    /// Compares the feature's `own` value of `key` with the user's setting, or without such a
+    /// setting with the value of a JVM flag. The user wins unless the user's value is weaker, and a
+    /// flag never wins.
     fn find(key: &str, own: &str, users: Option<&str>, flag: Option<&str>) -> Conflict {
         match (users, flag) {
             (Some(users), _) if users == own => Conflict::None,
@@ -306,7 +313,8 @@ fn may_restrict_access(name: &str, value: &str) -> bool {
         && !matches!(&*value.to_lowercase(), "no" | "false")
 }
 
-/// For a service called zoo, Kubernetes sets `ZOO_PORT=tcp://...`, which does not count.
+/// Returns the client port of the official image: `ZOO_PORT`, or 2181. For a service called zoo,
+/// Kubernetes sets `ZOO_PORT=tcp://...`, which does not count.
 fn official_port(variables: &Variables) -> u16 {
     variables.parse("ZOO_PORT").unwrap_or(2181)
 }
@@ -336,8 +344,8 @@ fn member_lines(image: Image, variables: &Variables, client_port: Option<&str>) 
     lines
 }
 
-/// Each item is `host:2888:3888::ID`, or has its position as the id. A single item means a
-/// standalone server.
+/// Converts Bitnami's `ZOO_SERVERS` to `server.N` lines. Each item is `host:2888:3888::ID`, or has
+/// its position as the id. A single item means a standalone server.
 fn bitnami_member_lines(items: &[&str], client_port: &str) -> Vec<String> {
     if items.len() < 2 {
         return Vec::new();
