@@ -25,6 +25,8 @@
 //!
 //! This module has the rules. `peer::foreign` applies them at the election port, and the roles at
 //! the quorum port.
+//!
+//! Example: `transcripts/foreign-volume.md`.
 
 use base::ids::{LinkId, ServerId, Zxid};
 use proto::additions::identity::{EnsembleId, Identity, MemberRecord, StandaloneRun, Trailer};

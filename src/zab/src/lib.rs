@@ -9,6 +9,9 @@
 //! `FastLeaderElection`.
 //!
 //! Deliberately absent: the oracle for two-server ensembles.
+//!
+//! `PROTOCOL.md` has the rules that Ferrokeeper adds, and the directory `transcripts` beside that
+//! page has recorded examples.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods)]

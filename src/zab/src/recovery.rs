@@ -9,6 +9,8 @@
 //! ensemble in which no client has changed a znode yields to the recovered member
 //! (`quorum::records::recovery`). A member with data persists neither decision before a leader's
 //! snapshot has arrived.
+//!
+//! Example: `transcripts/recovery.md`.
 
 use base::ids::{ServerId, Zxid};
 use proto::additions::identity::{EnsembleId, Identity, MemberRecord};

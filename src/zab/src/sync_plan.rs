@@ -4,6 +4,8 @@
 //! A pure function with table-driven tests. Unless the log certainly continues the learner's
 //! history, the plan is SNAP, which is always safe. Corresponds to Java's
 //! `LearnerHandler.syncFollower`.
+//!
+//! Examples: `transcripts/diff.md`, `transcripts/trunc.md`, `transcripts/snap.md`.
 
 use base::ids::Zxid;
 

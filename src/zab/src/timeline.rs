@@ -17,6 +17,8 @@
 //! to know its tag.
 //!
 //! This module has the rules. [`crate::identity`] treats a member on another branch as foreign.
+//!
+//! Example: `transcripts/restored-majority.md`.
 
 use base::ids::{Epoch, Zxid};
 use proto::additions::identity::Trailer;

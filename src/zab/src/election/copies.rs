@@ -5,6 +5,8 @@
 //! histories itself, and invites the others. They **defer** to the copy meanwhile: their
 //! notifications name no candidate, so that a voter that starts later finds no quorum for an older
 //! history. Java has no counterpart.
+//!
+//! Example: `transcripts/newest-copy.md`.
 
 use base::ids::{ServerId, Zxid};
 use base::time::PeerTime;

@@ -10,6 +10,9 @@
 //! quorum was lost. If a damaged member had come further than that history, the operator decides.
 //!
 //! The best history may be a lost voter's own: see `copies`.
+//!
+//! Examples: `transcripts/lost-volume.md`, `transcripts/lost-majority.md`,
+//! `transcripts/recovery.md`.
 
 use std::collections::BTreeMap;
 

@@ -14,6 +14,8 @@
 //!    |                   |  +-- enough servers have this leader ----------->  |
 //!    +-- pause ----------+------------------- look -------------------------- +
 //! ```
+//!
+//! Example: `transcripts/election.md`.
 
 mod copies;
 mod lost_voters;

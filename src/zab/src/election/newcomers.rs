@@ -5,6 +5,8 @@
 //! ensemble needs their votes. So a newcomer votes as usual, and only refuses a winner without a
 //! history. The response may be forged, or come from a reused address, so the refusal lasts only
 //! while responses arrive. Java has no counterpart.
+//!
+//! Example: `transcripts/newcomers.md`.
 
 use base::ids::ServerId;
 use base::time::PeerTime;

@@ -4,6 +4,8 @@
 //! If configured, the leader sends an **early commit** to a follower whose own fsync will complete
 //! the quorum. So the follower's tree can be ahead of the leader's, and whatever needs the newest
 //! tree uses `sync`, on the leader too. See `PROTOCOL.md`.
+//!
+//! Example: `transcripts/truncated-ack.md`.
 
 use base::ids::{LinkId, ServerId, Zxid};
 use proto::quorum::PacketKind;

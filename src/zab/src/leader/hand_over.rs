@@ -12,6 +12,8 @@
 //!
 //! A Java voter cannot be told of the successor. Beside one, the leader drains and then leaves the
 //! election to the others.
+//!
+//! Example: `transcripts/hand-over.md`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

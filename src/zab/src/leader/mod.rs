@@ -16,6 +16,8 @@
 //! (ZOOKEEPER-4685). Learners are pinged from NEWLEADER on. A follower that lags too far is
 //! disconnected. A serving leader puts the committed configuration into NEWLEADER, not a proposed
 //! one.
+//!
+//! Example: `transcripts/election.md`.
 
 mod broadcast;
 mod hand_over;

@@ -6,6 +6,8 @@
 //! partner's sync needs neither: the partner takes the response only while it still follows this
 //! leader, and the two are a quorum. Java's leader responds immediately (ZOOKEEPER-2136). One ping
 //! at a time serves all pending syncs. Corresponds to Java's `Leader.processSync`.
+//!
+//! Example: `transcripts/sync.md`.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -13,6 +13,9 @@
 //! Stricter than Java: a proposal that leaves a gap in the log triggers a snapshot request
 //! (ZOOKEEPER-2846), and everything received during synchronisation is logged before NEWLEADER is
 //! acknowledged (ZOOKEEPER-3911).
+//!
+//! Examples: `transcripts/election.md`, `transcripts/diff.md`, `transcripts/trunc.md`,
+//! `transcripts/snap.md`.
 
 mod discovery;
 mod heartbeats;

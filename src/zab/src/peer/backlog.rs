@@ -6,6 +6,8 @@
 //!
 //! A disk counts as stalled only if other disks have committed what this one lacks. If all disks
 //! are slow, no member could serve the clients better.
+//!
+//! Example: `transcripts/stalled-disk.md`.
 
 use std::time::Duration;
 

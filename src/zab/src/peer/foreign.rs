@@ -7,6 +7,8 @@
 //! A member that is not serving **abstains** while it hears from a successor of its ensemble, so
 //! that old members form no quorum beside a recovered ensemble. The successor may be a clone or a
 //! forgery. So the member stores nothing, and still joins a leader that has a quorum.
+//!
+//! Examples: `transcripts/foreign-volume.md`, `transcripts/recovery.md`.
 
 use base::ids::ServerId;
 use base::time::PeerTime;

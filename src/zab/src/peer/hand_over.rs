@@ -1,6 +1,8 @@
 //! A planned hand-over outside the leader: relays requests and refusals, accepts offers, follows
 //! the successor, and falls back to an election if the successor's epoch does not get started.
 //! `leader::hand_over` has the protocol.
+//!
+//! Example: `transcripts/hand-over.md`.
 
 use base::ids::{LinkId, ServerId};
 use base::time::PeerTime;

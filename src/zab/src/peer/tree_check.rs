@@ -16,6 +16,8 @@
 //! acknowledges, because the log came from the leaders and may hold one of the copies of a
 //! committed transaction. Nothing here is durable: after a restart the next comparison finds the
 //! difference again.
+//!
+//! Example: `transcripts/different-trees.md`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -19,6 +19,8 @@
 //! Less data counts like none. The leader tells its learners which committed zxid each voter has
 //! acknowledged, and notifications repeat these positions. A member whose history ends before its
 //! position is **stale**, and its files count as a copy.
+//!
+//! Examples: `transcripts/lost-volume.md`, `transcripts/stale-volume.md`.
 
 use base::ids::{Epoch, ServerId};
 use proto::additions::identity::Trailer;

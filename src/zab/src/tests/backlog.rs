@@ -176,19 +176,6 @@ fn ensemble_outlasts_a_stall_of_all_disks() {
     assert_eq!(cluster.history, [z(1, 1), z(1, 2)]);
 }
 
-#[test]
-fn leader_hands_over_and_returns_with_its_disk() {
-    let mut cluster = ensemble(&[3]);
-    assert_eq!(cluster.nodes[&3].store.tree, [z(1, 1)]);
-    cluster.until("the limit", |cluster| cluster.peer(3).is_disk_stalled());
-    assert_eq!(cluster.leader(), Some(2), "without an election");
-    assert!(!cluster.serves(&[3]));
-    cluster.commit(1);
-    cluster.resume_disk(3);
-    cluster.until_served_by(&[1, 2, 3]);
-    assert_eq!(cluster.nodes[&3].store.tree, [z(1, 1), z(2, 1)]);
-}
-
 /// The member must not rejoin with the zxid of its tree while its log lacks that transaction.
 #[test]
 fn zookeeper_4882_what_was_applied_ahead_of_the_disk_reaches_the_log() {

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use proto::quorum::PacketKind;
 
+use super::transcripts::Recorder;
 use super::*;
 
 /// The state that survives a crash, and the tree, modelled as the list of applied transactions.
@@ -49,7 +50,7 @@ impl Store {
         self.tree_zxid.min(self.log_end())
     }
 
-    fn log_end(&self) -> Zxid {
+    pub(super) fn log_end(&self) -> Zxid {
         self.log.last().map_or(self.base, |txn| txn.zxid)
     }
 
@@ -114,6 +115,9 @@ pub(super) struct Cluster {
     next_link: u64,
     /// For the servers that are started from now on.
     pub(super) counter_end: u32,
+    pub(super) early_commits: bool,
+    /// Present while a transcript is being recorded.
+    pub(super) recorder: Option<Recorder>,
 }
 
 impl Cluster {
@@ -135,6 +139,8 @@ impl Cluster {
             stalled: BTreeMap::new(),
             next_link: 1,
             counter_end: u32::MAX,
+            early_commits: true,
+            recorder: None,
         };
         for id in members.servers.keys() {
             cluster.add(id.0, members);
@@ -179,6 +185,7 @@ impl Cluster {
         let config = PeerConfig {
             last_seen: node.store.last_seen.clone(),
             counter_end: self.counter_end,
+            early_commits: self.early_commits,
             fences_sessions: !self.unfenced.contains(&id),
             heartbeat: self.heartbeat,
             ..config(id, node.store.committed.clone())
@@ -298,6 +305,7 @@ impl Cluster {
             Event::Write(write) => {
                 let mark = write.mark();
                 let takes_away = matches!(write, Write::Truncate(_) | Write::Snapshot { .. });
+                self.record_write(id, &write);
                 self.persist(id, write);
                 if takes_away {
                     self.check_committed(0);
@@ -335,8 +343,10 @@ impl Cluster {
         let mut out = Vec::new();
         peer.step(self.now, input, &mut out);
         for output in out {
+            self.record_output(id, &output);
             self.act(id, output);
         }
+        self.record_conditions(id);
     }
 
     fn act(&mut self, id: i64, output: Output) {
@@ -357,6 +367,7 @@ impl Cluster {
                     .is_some_and(|node| node.peer.is_some());
                 let is_up = is_up && !self.muted.contains(&(id, to.0));
                 if is_up && !self.cut_off.contains(&id) && !self.cut_off.contains(&to.0) {
+                    self.record_notification(id, to.0, &notification);
                     let input = Input::Notification(ServerId(id), notification);
                     match &mut self.intercepted {
                         Some(intercepted) => intercepted.push((to.0, input)),
@@ -471,6 +482,7 @@ impl Cluster {
         if let Some((peer, other)) = self.links.get(&link).copied()
             && !self.muted.contains(&(self.links[&other].0, peer))
         {
+            self.record_packet(self.links[&other].0, peer, &packet);
             self.push(peer, Channel::Link(other), Input::Packet(other, packet));
         }
     }

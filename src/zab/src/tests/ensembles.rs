@@ -34,21 +34,6 @@ fn one_voter_is_an_ensemble() {
 }
 
 #[test]
-fn failover_and_old_leader_rejoins_as_follower() {
-    let mut cluster = running(3, 0);
-    cluster.commit(3);
-    cluster.crash(3);
-    cluster.until("a new leader", |cluster| cluster.leader() == Some(2));
-    cluster.until_served_by(&[1, 2]);
-    assert_eq!(cluster.commit(2), z(2, 2));
-    cluster.start(3);
-    cluster.until_served_by(&[1, 2, 3]);
-    assert_eq!(cluster.leader(), Some(2));
-    cluster.assert_trees_equal(&[1, 2, 3]);
-    assert_eq!(cluster.nodes[&3].store.base, Zxid::ZERO, "from the log");
-}
-
-#[test]
 fn a_series_of_fencing_leaders_restarts_after_one_that_does_not_fence() {
     let mut cluster = Cluster::new(&members(5, 0));
     cluster.unfenced = vec![3];
@@ -79,29 +64,6 @@ fn a_leader_without_a_quorum_steps_down() {
 }
 
 #[test]
-fn unreplicated_tail_is_truncated() {
-    let mut cluster = running(3, 0);
-    cluster.commit(3);
-    cluster.cut_off(3);
-    cluster.commit(4);
-    assert_eq!(cluster.peer(3).log().last(), z(1, 7));
-    assert_eq!(cluster.nodes[&3].store.tree.len(), 3, "not committed");
-    cluster.until("a new leader", |cluster| {
-        cluster.leader() == Some(2) && cluster.serves(&[1])
-    });
-    cluster.reconnect(3);
-    cluster.until_served_by(&[1, 2, 3]);
-    cluster.commit(2);
-    cluster.assert_trees_equal(&[1, 2, 3]);
-    assert_eq!(
-        cluster.nodes[&3].store.base,
-        Zxid::ZERO,
-        "cut, not replaced"
-    );
-    assert_eq!(cluster.nodes[&3].store.log.len(), 5);
-}
-
-#[test]
 fn deposed_leader_needs_a_snapshot_only_if_its_tail_is_in_doubt() {
     type Change = fn(&mut Store);
     let cases: [(&str, Change, bool); 4] = [
@@ -128,22 +90,6 @@ fn deposed_leader_needs_a_snapshot_only_if_its_tail_is_in_doubt() {
         let base = cluster.nodes[&3].store.base;
         assert_eq!(base != Zxid::ZERO, needs_snapshot, "{case}");
     }
-}
-
-#[test]
-fn learner_behind_purged_log_gets_snapshot() {
-    let mut cluster = running(3, 0);
-    cluster.crash(1);
-    cluster.commit(10);
-    for id in [2, 3] {
-        cluster.purge(id);
-    }
-    cluster.start(1);
-    cluster.until_served_by(&[1, 2, 3]);
-    cluster.assert_trees_equal(&[1, 2, 3]);
-    assert_eq!(cluster.nodes[&1].store.base, z(1, 10), "from a snapshot");
-    cluster.commit(1);
-    cluster.assert_trees_equal(&[1, 2, 3]);
 }
 
 #[test]

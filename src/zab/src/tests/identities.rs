@@ -88,29 +88,6 @@ fn all_members_store_one_identity_that_outlives_leaders() {
 }
 
 #[test]
-fn foreign_member_stays_out_through_elections() {
-    let mut cluster = serving(3, 0);
-    restart_as(&mut cluster, 1, record(OTHERS).identity.unwrap());
-    cluster.pass(millis(5000));
-    assert_eq!(cluster.established.len(), 1, "the leader stays");
-    let others = vec![ServerId(2), ServerId(3)];
-    assert_eq!(
-        cluster.peer(1).exclusion(),
-        Some(Exclusion::Outnumbered(others))
-    );
-
-    cluster.crash(3);
-    cluster.pass(millis(30_000));
-    assert_eq!(
-        (cluster.leader(), cluster.peer(2).exclusion()),
-        (None, None)
-    );
-    cluster.start(3);
-    cluster.until_served_by(&[2, 3]);
-    assert!(!cluster.serves(&[1]) && cluster.peer(2).accepted_epoch() < Epoch(50));
-}
-
-#[test]
 fn member_without_identity_cannot_elect_a_foreign_one_for_the_others() {
     let mut cluster = serving(5, 0);
     for id in 1..=5 {

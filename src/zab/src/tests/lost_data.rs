@@ -48,29 +48,6 @@ fn assert_served_at_once(cluster: &mut Cluster, ids: &[i64]) {
     cluster.assert_trees_equal(ids);
 }
 
-#[test]
-fn wiped_member_does_not_help_a_lagging_member_to_lead() {
-    let mut cluster = running(3, 0);
-    cluster.crash(1);
-    cluster.commit(2);
-    cluster.crash(3);
-    cluster.wipe(2);
-    cluster.start(1);
-    cluster.start(2);
-    assert_no_leader(&mut cluster);
-    assert!(has_lost_data(&cluster, 2));
-
-    cluster.start(3);
-    assert_served_at_once(&mut cluster, &[1, 2, 3]);
-    assert_eq!(cluster.nodes[&2].store.tree.len(), 5);
-    assert!(!cluster.peer(3).may_have_lost_writes());
-
-    cluster.crash(3);
-    cluster.crash(2);
-    cluster.start(2);
-    cluster.until_served_by(&[1, 2]);
-}
-
 /// A copy of a running server's disk, after the driver has stored the positions of the voters.
 fn copy(cluster: &mut Cluster, id: i64) -> Store {
     cluster.pass(millis(2000));
@@ -83,29 +60,6 @@ fn copy(cluster: &mut Cluster, id: i64) -> Store {
 fn start_from(cluster: &mut Cluster, id: i64, copy: Store) {
     cluster.nodes.get_mut(&id).unwrap().store = copy;
     cluster.start(id);
-}
-
-#[test]
-fn copy_from_earlier_in_the_epoch_does_not_help_a_lagging_member_to_lead() {
-    let mut cluster = running(3, 0);
-    let old = copy(&mut cluster, 2);
-    cluster.commit(1);
-    let lagging = copy(&mut cluster, 1);
-    cluster.crash(1);
-    cluster.commit(1);
-    (2..=3).for_each(|id| cluster.crash(id));
-    start_from(&mut cluster, 1, lagging);
-    start_from(&mut cluster, 2, old);
-    assert_no_leader(&mut cluster);
-    assert!(!has_lost_data(&cluster, 2), "one peer's word is not stored");
-
-    cluster.start(3);
-    assert_served_at_once(&mut cluster, &[1, 2, 3]);
-    assert_eq!(cluster.nodes[&2].store.tree.len(), 5);
-    assert!(!cluster.peer(3).may_have_lost_writes());
-    cluster.crash(3);
-    cluster.pass(LONG);
-    assert!(cluster.serves(&[1, 2]));
 }
 
 /// Each record is newer than every log, as if the log volumes had been copied first.

@@ -20,6 +20,7 @@ mod observers;
 mod reconfiguring;
 mod script;
 mod timelines;
+mod transcripts;
 mod tree_check;
 mod yielding;
 

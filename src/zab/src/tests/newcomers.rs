@@ -90,20 +90,6 @@ fn only_a_quorum_that_was_declared_new_founds_an_ensemble_beside_data() {
 }
 
 #[test]
-fn waiting_newcomers_elect_the_voter_as_soon_as_it_lists_them() {
-    let mut cluster = beside(1);
-    (4..=5).for_each(|id| cluster.start(id));
-    assert_nothing_is_founded(&mut cluster);
-    (1..=3).for_each(|id| cluster.crash(id));
-    let future = cluster.peer(4).committed_config().clone();
-    cluster.nodes.get_mut(&1).unwrap().store.committed = future;
-    cluster.start(1);
-    cluster.pass(millis(500));
-    assert!(cluster.serves(&[1, 4, 5]));
-    assert_eq!(cluster.nodes[&5].store.tree.len(), 3);
-}
-
-#[test]
 fn forged_notification_delays_a_first_start_by_seconds() {
     let mut cluster = Cluster::new(&members(3, 0));
     for id in [1, 2] {
