@@ -11,6 +11,7 @@ use proto::additions::identity::{MemberRecord, Trailer};
 use proto::additions::standing::{Lead, MemberStanding};
 
 use super::pop_if;
+use crate::own_record::{OwnHistory, OwnRecord};
 use crate::timeline::Lineage;
 use crate::{Durable, LogShape, Mark, Output, Txn, Write};
 
@@ -30,12 +31,6 @@ pub(super) struct Disk {
     /// Sync responses and tree measurements. Each is emitted after its zxid is delivered, and
     /// before any later zxid.
     after_delivery: VecDeque<(Zxid, Output)>,
-    /// The server is lost until it writes a current epoch. Its record becomes intact a little
-    /// earlier, and does not show [`Durable::starts_lost`].
-    is_lost: bool,
-    /// The server started without a history or with an imported one, and no current epoch has
-    /// become durable since.
-    is_empty: bool,
     /// False from the start of a snapshot until the snapshot is installed or the old tree is loaded
     /// again.
     has_tree: bool,
@@ -45,13 +40,8 @@ pub(super) struct Disk {
     is_outgrown: bool,
     /// The log after this zxid is too large for a DIFF.
     far_behind: Option<Zxid>,
-    /// Like the epochs, the record may not be durable yet.
-    record: MemberRecord,
-    /// Only one peer's claim supports the record, so the record is not written until a leader's
-    /// snapshot arrives, or the voters have made this server their leader.
-    is_record_provisional: bool,
-    /// How often the record has changed since startup.
-    record_changes: u64,
+    /// Like the epochs, the member record may not be durable yet.
+    own: OwnRecord,
     /// Marks of the writes in flight, in order.
     pending: VecDeque<Mark>,
 }
@@ -66,8 +56,8 @@ impl Disk {
             durable.log
         );
 
-        let has_no_history = durable.current_epoch == Epoch(0) && last == Zxid::ZERO;
         Disk {
+            own: OwnRecord::new(&durable),
             accepted_epoch: durable.accepted_epoch,
             current_epoch: durable.current_epoch,
             fenced_since: None,
@@ -75,15 +65,10 @@ impl Disk {
             durable: last,
             committed: durable.delivered,
             after_delivery: VecDeque::new(),
-            is_lost: durable.starts_lost || durable.record.standing.is_lost(),
-            is_empty: durable.record.standing.is_of_unknown_age() || has_no_history,
             restored: durable.is_restored.then_some(last),
             has_tree: true,
             is_outgrown: false,
             far_behind: None,
-            record: durable.record,
-            is_record_provisional: false,
-            record_changes: 0,
             pending: VecDeque::new(),
         }
     }
@@ -97,11 +82,11 @@ impl Disk {
     }
 
     pub(super) fn record(&self) -> &MemberRecord {
-        &self.record
+        self.own.record()
     }
 
     pub(super) fn record_changes(&self) -> u64 {
-        self.record_changes
+        self.own.changes()
     }
 
     /// Writes the record if `change` changes it.
@@ -110,13 +95,7 @@ impl Disk {
         change: impl FnOnce(&mut MemberRecord),
         out: &mut Vec<Output>,
     ) {
-        let mut record = self.record.clone();
-        change(&mut record);
-
-        self.is_record_provisional &= record.standing.is_lost();
-        if self.is_record_provisional {
-            self.record = record;
-        } else if record != self.record {
+        if let Some(record) = self.own.update(change) {
             self.write(Write::Record(Box::new(record)), out);
         }
     }
@@ -124,21 +103,18 @@ impl Disk {
     /// Stops voting, and uses this record of a lost member in memory only. The disk keeps the
     /// former record until a leader's snapshot replaces the data, so a restart undoes the step.
     pub(super) fn assume_data_lost(&mut self, record: MemberRecord) {
-        self.record = record;
-        self.is_lost = true;
-        self.is_record_provisional = true;
+        self.own.assume_loss(record);
     }
 
     /// Older positions remain true, so no write is requested. The driver stores the positions
     /// periodically.
     pub(super) fn set_reached(&mut self, reached: BTreeMap<ServerId, Zxid>) {
-        self.record_changes += u64::from(reached != self.record.reached);
-        self.record.reached = reached;
+        self.own.set_positions(reached);
     }
 
     /// See [`Trailer::history`]. A history that may be incomplete counts as none.
     pub(super) fn history(&self) -> Zxid {
-        if self.is_lost {
+        if self.standing().is_lost() {
             return Zxid::ZERO;
         }
         crate::vote::history(self.current_epoch, self.log.last())
@@ -150,18 +126,18 @@ impl Disk {
     }
 
     pub(super) fn lineage(&self) -> Lineage<'_> {
-        Lineage::new(&self.record.timeline, self.current_epoch, self.log.last())
+        Lineage::new(&self.record().timeline, self.current_epoch, self.log.last())
     }
 
     /// What this server tells other Ferrokeeper members about itself.
     pub(super) fn trailer(&self) -> Trailer {
         Trailer {
-            record: self.record.clone(),
+            record: self.record().clone(),
             history: Some(self.history()),
             log_end: Some(self.log.last()),
             current_epoch: Some(self.current_epoch),
             copy_end: self.copy_end(),
-            is_empty: self.is_empty,
+            is_empty: self.own_history() != OwnHistory::Durable,
             ..Trailer::default()
         }
     }
@@ -178,18 +154,13 @@ impl Disk {
         self.committed
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.is_empty
+    pub(super) fn own_history(&self) -> OwnHistory {
+        self.own.history(self.current_epoch)
     }
 
     /// The standing by which this server acts.
     pub(super) fn standing(&self) -> MemberStanding {
-        match self.record.standing {
-            recorded if self.is_lost => recorded.lost(),
-            // A witness has spoken while this server was about to enter its own epoch.
-            MemberStanding::Lost(_) => MemberStanding::Intact,
-            recorded => recorded,
-        }
+        self.own.standing()
     }
 
     /// Whether `zxid` belongs to a restored history. Another server may have different transactions
@@ -259,8 +230,7 @@ impl Disk {
             Write::CurrentEpoch(epoch) => {
                 assert!(*epoch >= self.current_epoch && *epoch <= self.accepted_epoch);
                 self.current_epoch = *epoch;
-                // The epoch is written after all data that the leader sent.
-                self.is_lost = false;
+                self.own.on_epoch_write();
             }
             Write::Append(txns) => {
                 assert!(!txns.is_empty(), "an append has no transactions");
@@ -285,11 +255,7 @@ impl Disk {
                 self.restored = None;
                 self.far_behind = None;
             }
-            Write::Record(record) => {
-                self.record.clone_from(record);
-                self.record_changes += 1;
-                self.is_lost |= record.standing.is_lost();
-            }
+            Write::Record(record) => assert_eq!(**record, *self.own.record()),
             Write::DropSnapshot(_) | Write::SeenConfig(_) | Write::CommittedConfig(_) => {}
         }
 
@@ -311,8 +277,8 @@ impl Disk {
     }
 
     pub(super) fn install(&mut self, link: LinkId, zxid: Zxid, out: &mut Vec<Output>) {
-        if std::mem::take(&mut self.is_record_provisional) {
-            self.write(Write::Record(Box::new(self.record.clone())), out);
+        if let Some(record) = self.own.confirm_loss() {
+            self.write(Write::Record(Box::new(record)), out);
         }
 
         self.update_record(|record| record.standing = record.standing.snapshot(), out);
@@ -324,7 +290,9 @@ impl Disk {
         let Mark::Log(zxid) = mark else {
             let expected = self.pending.pop_front();
             assert_eq!(Some(mark), expected, "disk writes complete in order");
-            self.is_empty &= !matches!(mark, Mark::CurrentEpoch(_));
+            if let Mark::CurrentEpoch(_) = mark {
+                self.own.on_epoch_durable();
+            }
             self.has_tree |= matches!(mark, Mark::Snapshot(_) | Mark::DropSnapshot(_));
             return;
         };

@@ -32,6 +32,7 @@ mod learning;
 mod log_shape;
 mod observer;
 mod observer_master;
+mod own_record;
 mod peer;
 mod proposals;
 pub mod quorum;

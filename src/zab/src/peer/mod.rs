@@ -350,9 +350,9 @@ impl Peer {
     }
 
     fn persisted(&mut self, now: PeerTime, mark: Mark, out: &mut Vec<Output>) -> Result<(), End> {
-        let was_empty = self.disk.is_empty();
+        let history_before = self.disk.own_history();
         self.disk.persisted(mark);
-        self.spread_who_had_data(mark, was_empty, out);
+        self.spread_who_had_data(mark, history_before, out);
         if let Mark::Snapshot(_) = mark {
             self.trees.tree_replaced();
         }

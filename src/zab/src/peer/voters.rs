@@ -22,11 +22,12 @@
 //!
 //! Examples: `transcripts/lost-volume.md`, `transcripts/stale-volume.md`.
 
-use base::ids::{Epoch, ServerId};
+use base::ids::ServerId;
 use proto::additions::identity::Trailer;
 
 use super::{Peer, Role};
 use crate::ballot::Report;
+use crate::own_record::OwnHistory;
 use crate::role::End;
 use crate::{Mark, Output, vote};
 
@@ -45,11 +46,7 @@ impl Peer {
         }
 
         let known = &trailer.record.had_data;
-        // The disk counts as empty until a current epoch is durable. While that write is in flight,
-        // this member already has the leader's complete history, and must not be marked as lost.
-        // Imported data brings its own epoch, which proves nothing.
-        let is_empty = self.disk.is_empty()
-            && (self.disk.current_epoch() == Epoch(0) || self.disk.standing().is_of_unknown_age());
+        let is_empty = self.disk.own_history() == OwnHistory::Missing;
         let is_lost = is_empty && known.contains(&self.config.id);
         // This says whether the member had the right to vote until now, so it is read before the
         // record changes.
@@ -121,11 +118,11 @@ impl Peer {
     }
 
     /// Spreads what a completed write has changed. Members that have a leader send no notifications
-    /// otherwise. `was_empty` applies to the time before the write.
+    /// otherwise. `history_before` applies to the time before the write.
     pub(super) fn spread_who_had_data(
         &mut self,
         mark: Mark,
-        was_empty: bool,
+        history_before: OwnHistory,
         out: &mut Vec<Output>,
     ) {
         // A removed member's id is free for a new server. An edit of zoo.cfg takes effect with the
@@ -140,7 +137,7 @@ impl Peer {
 
         match mark {
             Mark::Record => {}
-            Mark::CurrentEpoch(_) if was_empty => {}
+            Mark::CurrentEpoch(_) if history_before != OwnHistory::Durable => {}
             // An added member was ignored until now.
             Mark::CommittedConfig(_) => {}
             _ => return,
