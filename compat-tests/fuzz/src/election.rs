@@ -1,7 +1,7 @@
 //! Messages of the election port, with their trailers: what is decoded survives being encoded.
 
 use bytes::BytesMut;
-use proto::additions::identity::Trailer;
+use proto::additions::trailer::{NotificationTrailer, Trailer};
 use proto::election::{Greeting, Notification};
 
 use crate::seeds::golden;
@@ -18,11 +18,11 @@ pub(crate) fn run(input: &[u8]) {
     }
 }
 
-pub(crate) fn trailer() -> Trailer {
+pub(crate) fn trailer() -> NotificationTrailer {
     let text = "identity=1f\nconfirmed=true\npredecessor=2e\nreached=1:7\nstandalone=4c,5\nhad-data=1,2\n\
                 lost-data=true\nimported=true\nrecovering=true\nempty=true\ncounts-lost=true\nrefusal=true\n\
                 copy-of=3d\ncopy-end=8\nfenced-since=6\nclient=a:2181\nsecure-client=[::1]:2281\n";
-    Trailer::decode(text).expect("a valid trailer")
+    NotificationTrailer::decode(text).expect("a valid trailer")
 }
 
 pub(crate) fn seeds() -> Vec<Vec<u8>> {

@@ -6,6 +6,7 @@ use bytes::BytesMut;
 use proto::additions::hand_over::HandOverMessage;
 use proto::additions::lease::{Lease, SessionUpdate};
 use proto::additions::piggyback::{EnsembleFeatures, LearnerFeatures, Revalidate};
+use proto::additions::trailer::GreetingTrailer;
 use proto::additions::tree_check::TreeCheck;
 use proto::quorum::{
     DecoderState, ForwardedRequest, LearnerInfo, PacketKind, QuorumPacket, Revalidated, Touch,
@@ -39,7 +40,7 @@ pub(crate) fn run(input: &[u8]) {
     let whole = receive(stream, stream.len());
     assert_eq!(receive(stream, piece_len.into()), whole);
     for packet in &whole.0 {
-        let _ = packet.trailer();
+        let _ = packet.trailer::<GreetingTrailer>();
         let _ = packet.number();
         let _ = packet.designated_leader();
         let _ = LearnerInfo::decode(packet);

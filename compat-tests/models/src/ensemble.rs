@@ -12,8 +12,9 @@
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use datatree::session::owner::{Origin, Owner, Ownership};
-use proto::additions::identity::{EnsembleId, Trailer};
+use proto::additions::identity::EnsembleId;
 use proto::additions::standing::{Lead, MemberStanding};
+use proto::additions::trailer::{MemberSummary, Trailer};
 use stateright::{Model, Property};
 use zab::quorum::Quorum;
 use zab::vote::{self, Vote};
@@ -298,14 +299,14 @@ struct Ensemble {
     bounds: Bounds,
     wrong: Option<Wrong>,
     quorum: Quorum,
-    own: Trailer,
-    foreign: Trailer,
-    clone: Trailer,
+    own: MemberSummary,
+    foreign: MemberSummary,
+    clone: MemberSummary,
 }
 
 impl Ensemble {
     fn new(bounds: Bounds, wrong: Option<Wrong>) -> Ensemble {
-        let trailer = |text| Trailer::decode(text).expect("a valid trailer");
+        let trailer = |text| MemberSummary::decode(text).expect("a valid trailer");
         let own = trailer("identity=a\nconfirmed=true");
         let members = "server.0=a:1:2\nserver.1=b:1:2\nserver.2=c:1:2".parse();
         Ensemble {
@@ -313,9 +314,9 @@ impl Ensemble {
             wrong,
             quorum: Quorum::new(&members.expect("valid lines")),
             foreign: trailer("identity=b\nconfirmed=true"),
-            clone: Trailer {
+            clone: MemberSummary {
                 record: recovery::recovered(&own.record, EnsembleId(0xc), None),
-                ..Trailer::default()
+                ..MemberSummary::default()
             },
             own,
         }
@@ -338,7 +339,7 @@ impl Ensemble {
         self.quorum.met(|id| has(id.0 as usize))
     }
 
-    fn trailer(&self, member: &Member) -> Option<&Trailer> {
+    fn trailer(&self, member: &Member) -> Option<&MemberSummary> {
         match member.volume {
             Volume::Foreign => Some(&self.foreign),
             Volume::RecoveredClone => Some(&self.clone),

@@ -7,7 +7,7 @@
 use base::ids::{Epoch, ServerId, Zxid};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::additions::identity::Trailer;
+use crate::additions::trailer::{NotificationTrailer, TRAILER_NAME, Trailer};
 
 /// Longer frames close the connection, as in Java.
 pub const FRAME_LEN_MAX: usize = 524_288;
@@ -183,7 +183,7 @@ pub struct Notification {
     pub config: Option<Bytes>,
     /// Follows the configuration, where Java stops reading. `None` if the sender does not know this
     /// extension.
-    pub trailer: Option<Box<Trailer>>,
+    pub trailer: Option<Box<NotificationTrailer>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -253,8 +253,8 @@ impl Notification {
         notification.config = Some(Bytes::copy_from_slice(config));
 
         let trailer = std::str::from_utf8(rest).ok();
-        let trailer = trailer.and_then(|text| text.strip_prefix(Trailer::NAME));
-        notification.trailer = trailer.and_then(Trailer::decode).map(Box::new);
+        let trailer = trailer.and_then(|text| text.strip_prefix(TRAILER_NAME));
+        notification.trailer = trailer.and_then(NotificationTrailer::decode).map(Box::new);
         Ok(notification)
     }
 
@@ -271,7 +271,7 @@ impl Notification {
             out.put_i32(i32::try_from(config.len()).expect("a configuration is far below 2 GiB"));
             out.put_slice(config);
             if let Some(trailer) = &self.trailer {
-                out.put_slice(Trailer::NAME.as_bytes());
+                out.put_slice(TRAILER_NAME.as_bytes());
                 out.put_slice(trailer.encode().as_bytes());
             }
         }

@@ -14,7 +14,7 @@
 
 use base::ids::{Epoch, ServerId, Zxid};
 use bytes::Bytes;
-use proto::additions::identity::Trailer;
+use proto::additions::trailer::{MemberSummary, NotificationTrailer};
 use proto::election::{Notification, PeerState};
 
 use crate::vote::Vote;
@@ -142,7 +142,14 @@ pub struct Report {
     /// The sender's committed configuration.
     pub config: Option<Bytes>,
     /// `None` from a Java server.
-    pub trailer: Option<Box<Trailer>>,
+    pub trailer: Option<Box<NotificationTrailer>>,
+}
+
+impl Report {
+    /// What the sender says about its data. `None` from a Java server.
+    pub(crate) fn sender(&self) -> Option<&MemberSummary> {
+        Some(&self.trailer.as_ref()?.sender)
+    }
 }
 
 impl From<Notification> for Report {

@@ -7,8 +7,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
-use proto::additions::identity::{MemberRecord, Trailer};
+use proto::additions::identity::MemberRecord;
 use proto::additions::standing::{Lead, MemberStanding};
+use proto::additions::trailer::MemberSummary;
 
 use super::pop_if;
 use crate::own_record::{OwnHistory, OwnRecord};
@@ -112,7 +113,7 @@ impl Disk {
         self.own.set_positions(reached);
     }
 
-    /// See [`Trailer::history`]. A history that may be incomplete counts as none.
+    /// See [`MemberSummary::history`]. A history that may be incomplete counts as none.
     pub(super) fn history(&self) -> Zxid {
         if self.standing().is_lost() {
             return Zxid::ZERO;
@@ -120,7 +121,7 @@ impl Disk {
         crate::vote::history(self.current_epoch, self.log.last())
     }
 
-    /// See [`Trailer::copy_end`].
+    /// See [`MemberSummary::copy_end`].
     pub(super) fn copy_end(&self) -> Option<Zxid> {
         (self.standing().may_lead() == Lead::FromCopy).then(|| self.log.last())
     }
@@ -130,15 +131,14 @@ impl Disk {
     }
 
     /// What this server tells other Ferrokeeper members about itself.
-    pub(super) fn trailer(&self) -> Trailer {
-        Trailer {
+    pub(super) fn summary(&self) -> MemberSummary {
+        MemberSummary {
             record: self.record().clone(),
             history: Some(self.history()),
             log_end: Some(self.log.last()),
             current_epoch: Some(self.current_epoch),
             copy_end: self.copy_end(),
             is_empty: self.own_history() != OwnHistory::Durable,
-            ..Trailer::default()
         }
     }
 

@@ -29,7 +29,8 @@
 //! Example: `transcripts/foreign-volume.md`.
 
 use base::ids::{LinkId, ServerId, Zxid};
-use proto::additions::identity::{EnsembleId, Identity, MemberRecord, StandaloneRun, Trailer};
+use proto::additions::identity::{EnsembleId, Identity, MemberRecord, StandaloneRun};
+use proto::additions::trailer::{GreetingTrailer, LeaderInfoTrailer, MemberSummary};
 use proto::quorum::{PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
 use crate::Output;
@@ -70,7 +71,7 @@ pub enum Exclusion {
 
 /// Why the senders of two trailers are foreign to each other, if they are. A Java server sends no
 /// trailer.
-pub fn foreign(own: &Trailer, other: Option<&Trailer>) -> Option<Foreign> {
+pub fn foreign(own: &MemberSummary, other: Option<&MemberSummary>) -> Option<Foreign> {
     let other = other?;
     match foreign_identity(&own.record, other) {
         Some(identity) => Some(Foreign::Ensemble(identity.id)),
@@ -81,7 +82,7 @@ pub fn foreign(own: &Trailer, other: Option<&Trailer>) -> Option<Foreign> {
 }
 
 /// The identity in a trailer, if that identity is foreign to the owner of the record.
-fn foreign_identity(own: &MemberRecord, other: &Trailer) -> Option<Identity> {
+fn foreign_identity(own: &MemberRecord, other: &MemberSummary) -> Option<Identity> {
     let other = other.record.identity?;
     (own.confirmed_identity().is_some() && contradicts(own, other)).then_some(other)
 }
@@ -94,7 +95,7 @@ fn contradicts(own: &MemberRecord, other: Identity) -> bool {
 /// Whether the other member's ensemble continues this member's history, whose log ends at `last`. A
 /// recovery always does, because its epoch is above all earlier ones. A standalone run does unless
 /// the ensemble has gone further.
-pub fn is_successor(own: &MemberRecord, last: Zxid, other: &Trailer) -> bool {
+pub fn is_successor(own: &MemberRecord, last: Zxid, other: &MemberSummary) -> bool {
     let predecessor = foreign_identity(own, other).and_then(|identity| identity.predecessor);
     own.identity.is_some_and(|own| predecessor == Some(own.id))
         && other.history.is_none_or(|history| history > last)
@@ -142,7 +143,7 @@ pub(super) fn confirm(has_stored: impl Fn(ServerId) -> bool, ctx: &mut Ctx<'_>) 
 /// A learner that has the leader's history takes over the leader's identity and the voters'
 /// positions. Called at NEWLEADER, before the current epoch is written, and with each later
 /// trailer. `None`: the leader is a Java server.
-pub(super) fn learn(leader: Option<&Trailer>, ctx: &mut Ctx<'_>) {
+pub(super) fn learn(leader: Option<&MemberSummary>, ctx: &mut Ctx<'_>) {
     let tentative = |own| Identity {
         is_confirmed: false,
         ..own
@@ -165,14 +166,21 @@ pub(super) fn check_greeting(
     greeting: &QuorumPacket,
     ctx: &mut Ctx<'_>,
 ) -> Result<(), String> {
-    let Some(other) = foreign(&ctx.disk.trailer(), greeting.trailer().as_ref()) else {
+    let learner = greeting
+        .trailer::<GreetingTrailer>()
+        .map(|trailer| trailer.sender);
+    let Some(other) = foreign(&ctx.disk.summary(), learner.as_ref()) else {
         return Ok(());
     };
 
     ctx.out.push(Output::Foreign(server, other));
     // The trailer tells the learner why. The packet offers no epoch.
     let response = QuorumPacket::with_number(PacketKind::LEADERINFO, Zxid::ZERO, PROTOCOL_VERSION);
-    ctx.send(link, response.with_trailer(&ctx.disk.trailer()));
+    let trailer = LeaderInfoTrailer {
+        sender: ctx.disk.summary(),
+        ..LeaderInfoTrailer::default()
+    };
+    ctx.send(link, response.with_trailer(&trailer));
     Err(other.describe(server))
 }
 
@@ -182,9 +190,9 @@ pub(super) fn check_greeting(
 /// servers, takes a learner with any identity.
 pub(super) fn check_sync(
     server: ServerId,
-    learner: Option<&Trailer>,
+    learner: Option<&MemberSummary>,
     is_serving: bool,
-    own: &Trailer,
+    own: &MemberSummary,
 ) -> Result<(), String> {
     if let Some(other) = foreign(own, learner) {
         return Err(other.describe(server));

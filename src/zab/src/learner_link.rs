@@ -16,9 +16,11 @@ use std::fmt;
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use base::time::{AsMillis, PeerTime};
-use proto::additions::identity::Trailer;
 use proto::additions::lease::{Lease, Lessee};
 use proto::additions::timeline::Timeline;
+use proto::additions::trailer::{
+    GreetingTrailer, LeaderInfoTrailer, MemberSummary, NewLeaderTrailer, Trailer,
+};
 use proto::membership::Membership;
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
@@ -53,7 +55,7 @@ pub(super) struct LearnerLink {
     /// connection with the same server id may be alive.
     pub(super) conflict_since: Option<(PeerTime, QuorumPacket)>,
     /// From the learner's greeting. `None` for a Java server.
-    pub(super) trailer: Option<Trailer>,
+    pub(super) trailer: Option<GreetingTrailer>,
     /// A Java learner's DIFF is logged only on success, because 3.4 rejoins in a loop if it cannot
     /// read a transaction.
     pub(super) deferred_log_line: Option<String>,
@@ -143,8 +145,11 @@ impl LearnerLink {
         self.phase = Phase::Promising;
         let zxid = Zxid::new(epoch, 0);
         let packet = QuorumPacket::with_number(PacketKind::LEADERINFO, zxid, PROTOCOL_VERSION);
-        let add_timeline = |trailer: &mut Trailer| trailer.next_timeline = next_timeline;
-        ctx.send(link, self.stamped_with(packet, ctx.disk, add_timeline));
+        let trailer = |sender| LeaderInfoTrailer {
+            sender,
+            next_timeline,
+        };
+        ctx.send(link, self.add_trailer(packet, ctx.disk, trailer));
     }
 
     /// Sends the transactions (after, up_to] from the log, if there are any. Returns the zxid after
@@ -185,8 +190,9 @@ impl LearnerLink {
         let zxid = Zxid::new(epoch, 0);
         let config = config.to_string().into_bytes();
         let packet = QuorumPacket::with_data(PacketKind::NEWLEADER, zxid, config);
-        self.stamped_with(packet, disk, |trailer| {
-            trailer.fenced_since = disk.fenced_since;
+        self.add_trailer(packet, disk, |sender| NewLeaderTrailer {
+            sender,
+            fenced_since: disk.fenced_since,
         })
     }
 
@@ -214,7 +220,7 @@ impl LearnerLink {
         }
 
         let packet = QuorumPacket::new(PacketKind::UPTODATE, Zxid::NONE);
-        ctx.send(link, self.stamped(packet, ctx.disk));
+        ctx.send(link, self.add_trailer(packet, ctx.disk, |summary| summary));
 
         if heartbeat.is_some() {
             let greeting = leases::Greeting {
@@ -226,13 +232,19 @@ impl LearnerLink {
         }
     }
 
+    /// What the learner's greeting said about the learner's data. `None` for a Java server.
+    pub(super) fn summary(&self) -> Option<&MemberSummary> {
+        Some(&self.trailer.as_ref()?.sender)
+    }
+
     pub(super) fn lessee(&self) -> Option<Lessee> {
         self.trailer.as_ref()?.lessee
     }
 
     pub(super) fn ping(&mut self, link: LinkId, zxid: Zxid, ctx: &mut Ctx<'_>) {
         ctx.tell_leases(leases::Input::Ping(link));
-        ctx.send(link, self.stamped(simple(PacketKind::PING, zxid), ctx.disk));
+        let packet = simple(PacketKind::PING, zxid);
+        ctx.send(link, self.add_trailer(packet, ctx.disk, |summary| summary));
     }
 
     /// Call after a ping response has gone to the driver. Returns true if the learner is new or was
@@ -249,18 +261,13 @@ impl LearnerLink {
         is_waiting
     }
 
-    /// Adds this server's trailer to a packet for a Ferrokeeper learner. A ping gets the trailer
-    /// only after a change.
-    fn stamped(&mut self, packet: QuorumPacket, disk: &Disk) -> QuorumPacket {
-        self.stamped_with(packet, disk, |_| {})
-    }
-
-    /// Like [`Self::stamped`]. `add` sets the fields that only this kind of packet has.
-    fn stamped_with(
+    /// Adds the trailer that `build` makes of this server's summary, unless the learner is a Java
+    /// server. A ping gets a trailer only after the member record has changed.
+    fn add_trailer<T: Trailer>(
         &mut self,
         packet: QuorumPacket,
         disk: &Disk,
-        add: impl FnOnce(&mut Trailer),
+        build: impl FnOnce(MemberSummary) -> T,
     ) -> QuorumPacket {
         let is_known = packet.kind == PacketKind::PING && self.record_sent == disk.record_changes();
         if self.trailer.is_none() || is_known {
@@ -268,9 +275,7 @@ impl LearnerLink {
         }
 
         self.record_sent = disk.record_changes();
-        let mut trailer = disk.trailer();
-        add(&mut trailer);
-        packet.with_trailer(&trailer)
+        packet.with_trailer(&build(disk.summary()))
     }
 
     /// Whether the learner is being synchronised, with or without a snapshot as given.
@@ -285,10 +290,7 @@ impl LearnerLink {
     /// Whether this is a Ferrokeeper learner whose zxids name the same transactions as this
     /// server's.
     pub(super) fn shares_identity(&self, disk: &Disk) -> bool {
-        let other = self
-            .trailer
-            .as_ref()
-            .and_then(|trailer| trailer.record.identity);
+        let other = self.summary().and_then(|summary| summary.record.identity);
         let both = disk.record().identity.zip(other);
         both.is_some_and(|(own, other)| own.id == other.id)
     }
@@ -334,7 +336,7 @@ impl LearnerLink {
     /// Whether this is a live follower that takes early commits, and forms a quorum with this
     /// server alone.
     pub(super) fn is_partner(&self, ctx: &Ctx<'_>) -> bool {
-        let has_asked = |trailer: &Trailer| trailer.takes_early_commits;
+        let has_asked = |trailer: &GreetingTrailer| trailer.takes_early_commits;
         let is_in_pair = |id: ServerId| id == ctx.config.id || self.is_follower(id);
         ctx.config.early_commits
             && self.is_live()

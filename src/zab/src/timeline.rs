@@ -21,8 +21,8 @@
 //! Example: `transcripts/restored-majority.md`.
 
 use base::ids::{Epoch, Zxid};
-use proto::additions::identity::Trailer;
 use proto::additions::timeline::{TaggedEpoch, Timeline};
+use proto::additions::trailer::MemberSummary;
 
 use crate::vote;
 
@@ -64,7 +64,7 @@ impl<'a> Lineage<'a> {
 
     /// The lineage of a trailer's sender. It is empty if the trailer lacks the epoch or the end of
     /// the log.
-    pub fn of(sender: &'a Trailer) -> Lineage<'a> {
+    pub fn of(sender: &'a MemberSummary) -> Lineage<'a> {
         match (sender.current_epoch, sender.log_end) {
             (Some(current), Some(last)) => Lineage::new(&sender.record.timeline, current, last),
             _ => Lineage::default(),

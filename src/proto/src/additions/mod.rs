@@ -5,7 +5,7 @@
 //! | TREECHECK, HANDOVER | [`tree_check`], [`hand_over`] | is sent none |
 //! | EARLYCOMMIT | only a zxid | is sent none |
 //! | LEASE, SESSIONS | [`lease`] | is sent none |
-//! | the end of a notification, the authinfo of a packet | [`identity::Trailer`], with a [`standing`] and a [`timeline`] | ignores the bytes |
+//! | the end of a notification, the authinfo of a packet | [`trailer`], with an [`identity`], a [`standing`] and a [`timeline`] | ignores the bytes |
 //! | greetings, UPTODATE, PING, REVALIDATE, SNAP | [`piggyback`] | ignores the bytes |
 //! | the zxid of REQUEST | [`ForwardedRequest::put`](crate::quorum::ForwardedRequest::put) | ignores the bytes |
 //! | clients' requests | [`reads`], [`hand_over`], [`admin`], [`drain`], [`raise`] | rejects the opcodes |
@@ -25,6 +25,7 @@ pub mod standing;
 #[cfg(test)]
 mod tests;
 pub mod timeline;
+pub mod trailer;
 pub mod tree_check;
 
 use crate::OpCode;

@@ -1,4 +1,4 @@
-//! Golden bytes, on which other releases depend. The trailer's text is in `identity`.
+//! Golden bytes, on which other releases depend. The trailer's text is in `trailer`.
 
 #![allow(clippy::unwrap_used)]
 
@@ -8,10 +8,10 @@ use bytes::BytesMut;
 use super::admin::*;
 use super::drain::*;
 use super::hand_over::*;
-use super::identity::Trailer;
 use super::lease::*;
 use super::piggyback::*;
 use super::reads::*;
+use super::trailer::MemberSummary;
 use super::tree_check::*;
 use super::*;
 use crate::Text;
@@ -200,7 +200,8 @@ fn other_bytes_in_javas_packets() {
     let ends = EpochEnds(vec![Zxid(2), Zxid(1)]);
     assert_bytes(&ends.encode(), "464b6565 2/8 1/8");
 
-    let ping = QuorumPacket::new(PacketKind::PING, Zxid::ZERO).with_trailer(&Trailer::default());
+    let ping =
+        QuorumPacket::new(PacketKind::PING, Zxid::ZERO).with_trailer(&MemberSummary::default());
     assert_record(ping.ids(), "1/4 b/4 666572726f6b6565706572 0/4");
 
     let mut request = BytesMut::new();

@@ -96,7 +96,7 @@ pub fn join_command(source: Option<&ServerLine>) -> String {
 /// case the ensemble is unused. The sender must be in the configuration. The sender must also have
 /// just been recovered, or have a confirmed identity while [`has_missed_recovery`] holds here.
 pub(crate) fn successor(peer: &Peer, from: ServerId, said: &Notification) -> Option<Identity> {
-    let record = &said.trailer.as_ref()?.record;
+    let record = &said.trailer.as_ref()?.sender.record;
     let recovered = record.identity?;
     let prevails = record.is_recovering || recovered.is_confirmed && has_missed_recovery(peer);
     (prevails && peer.committed_config().servers.contains_key(&from)).then_some(recovered)

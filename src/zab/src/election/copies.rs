@@ -10,7 +10,7 @@
 
 use base::ids::{ServerId, Zxid};
 use base::time::PeerTime;
-use proto::additions::identity::Trailer;
+use proto::additions::trailer::MemberSummary;
 
 use super::{ABSTENTION_TIMEOUT, Counting, Election, Round};
 use crate::Output;
@@ -111,7 +111,7 @@ impl Election {
     fn best_copy(&self, round: &Round) -> Option<ServerId> {
         let others = round.others.reports.iter();
         let all = others
-            .map(|(voter, (_, said))| (*voter, said.trailer.as_deref()))
+            .map(|(voter, (_, said))| (*voter, said.sender()))
             .chain([(self.settings.id, self.trailer.as_deref())]);
         let (best, copy) = all
             .clone()
@@ -144,22 +144,22 @@ impl Election {
 }
 
 /// Whether a lost voter may lead from its files.
-pub(super) fn has_copy(trailer: &Trailer) -> bool {
+pub(super) fn has_copy(trailer: &MemberSummary) -> bool {
     trailer.copy_end.is_some()
 }
 
 /// Whether nothing shows that the other voter's zxids are those of another ensemble than the
 /// copy's.
-fn is_comparable(copy: &Trailer, other: &Trailer) -> bool {
+fn is_comparable(copy: &MemberSummary, other: &MemberSummary) -> bool {
     let origin = other.record.origin();
     origin.is_none() || origin == copy.record.origin()
 }
 
 /// Where a voter's history or copy ends.
-pub(super) fn end(trailer: &Trailer) -> Zxid {
+pub(super) fn end(trailer: &MemberSummary) -> Zxid {
     trailer.copy_end.or(trailer.history).unwrap_or_default()
 }
 
-pub(super) fn rank(server: ServerId, trailer: &Trailer) -> impl Ord + use<> {
+pub(super) fn rank(server: ServerId, trailer: &MemberSummary) -> impl Ord + use<> {
     vote::rank(end(trailer), has_copy(trailer), server)
 }

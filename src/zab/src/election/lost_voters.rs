@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 use base::ids::ServerId;
 use base::time::PeerTime;
-use proto::additions::identity::Trailer;
+use proto::additions::trailer::MemberSummary;
 use proto::election::PeerState;
 
 use super::copies::{end, has_copy, rank};
@@ -144,7 +144,7 @@ impl Election {
             return reports.remove(&from).is_some();
         }
 
-        let theirs = said.trailer.as_ref();
+        let theirs = said.sender();
         let data = if !self.counts_as_lost(from, said) {
             VoterData::Intact
         } else if theirs.is_some_and(|theirs| self.may_be_ahead(from, theirs)) {
@@ -159,7 +159,7 @@ impl Election {
 
     /// Whether a LOOKING server says that it is lost, or is empty and has had data.
     fn counts_as_lost(&self, from: ServerId, said: &Report) -> bool {
-        let is_empty = said.trailer.as_ref().is_some_and(|theirs| theirs.is_empty);
+        let is_empty = said.sender().is_some_and(|theirs| theirs.is_empty);
         let own = self.trailer.as_ref();
         let had_data = own.is_some_and(|own| own.record.had_data.contains(&from));
         said.ballot.is_lost() || (is_empty && had_data)
@@ -175,7 +175,7 @@ impl Election {
         said: &Report,
     ) -> bool {
         let their_round = said.round;
-        let has_copy = said.trailer.as_deref().is_some_and(has_copy);
+        let has_copy = said.sender().is_some_and(has_copy);
         let is_only_this_lost = round.initial.is_lost() && !said.ballot.is_lost();
         if !has_copy && !is_only_this_lost {
             return false;
@@ -211,7 +211,7 @@ impl Election {
 
     /// Whether a voter's files may be newer than this server's, although they give that voter no
     /// vote: a better copy, other imported data, or damaged stores that had come further.
-    fn may_be_ahead(&self, from: ServerId, theirs: &Trailer) -> bool {
+    fn may_be_ahead(&self, from: ServerId, theirs: &MemberSummary) -> bool {
         let Some(own) = &self.trailer else {
             return true;
         };
@@ -261,7 +261,7 @@ impl Election {
 pub(super) fn invitation(from: ServerId, said: &Report) -> Option<(Counting, bool)> {
     let trailer = said.trailer.as_ref()?;
     let leads = said.state == PeerState::Leading && said.ballot.candidate() == Some(from);
-    let counting = if trailer.record.is_recovering {
+    let counting = if trailer.sender.record.is_recovering {
         Counting::AnyQuorum
     } else {
         Counting::AllVoters

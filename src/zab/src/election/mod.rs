@@ -31,8 +31,8 @@ use bytes::Bytes;
 use copies::Deferral;
 pub(crate) use lost_voters::Counting;
 use lost_voters::{LookingVoters, invitation};
-use proto::additions::identity::Trailer;
 use proto::additions::standing::{Lead, MemberStanding};
+use proto::additions::trailer::{MemberSummary, NotificationTrailer};
 use proto::election::{Notification, PeerState};
 use proto::membership::{Membership, Role};
 use yielding::Yielding;
@@ -132,7 +132,7 @@ pub struct Election {
     yield_for: Option<Duration>,
     phase: Phase,
     /// Sent with each notification.
-    trailer: Option<Box<Trailer>>,
+    trailer: Option<Box<MemberSummary>>,
 }
 
 #[derive(Debug)]
@@ -293,7 +293,7 @@ impl Election {
     }
 
     /// Sets what later notifications say about this server.
-    pub(crate) fn set_trailer(&mut self, trailer: Trailer) {
+    pub(crate) fn set_trailer(&mut self, trailer: MemberSummary) {
         self.trailer = Some(Box::new(trailer));
     }
 
@@ -624,11 +624,15 @@ impl Election {
         state: PeerState,
         out: &mut Vec<Output>,
     ) {
-        let mut trailer = self.trailer.clone();
-        if let Some(trailer) = &mut trailer {
-            trailer.counts_lost_voters = self.invites && state == PeerState::Leading;
-            trailer.is_lossless = trailer.counts_lost_voters && self.is_lossless;
-        }
+        let counts_lost_voters = self.invites && state == PeerState::Leading;
+        let trailer = self.trailer.as_deref().map(|own| {
+            Box::new(NotificationTrailer {
+                sender: own.clone(),
+                counts_lost_voters,
+                is_lossless: counts_lost_voters && self.is_lossless,
+                ..NotificationTrailer::default()
+            })
+        });
 
         let report = Report {
             state,

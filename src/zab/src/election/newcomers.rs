@@ -46,7 +46,7 @@ impl Election {
             && self.configs.is_voter(self.settings.id)
             && !self.is_declared_new;
         // An empty voter may pass on another's vote.
-        let is_empty = said.trailer.as_ref().is_some_and(|theirs| theirs.is_empty);
+        let is_empty = said.sender().is_some_and(|theirs| theirs.is_empty);
         let shows_data = !is_empty && said.ballot.shows_history();
         if !is_newcomer || !shows_data {
             round.voters_with_data.remove(&from);

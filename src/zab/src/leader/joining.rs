@@ -209,9 +209,8 @@ impl Leader {
             if may_count && self.counting.includes(learner.is_observer) {
                 self.promises_from.insert(learner.server);
                 let brought = learner
-                    .trailer
-                    .as_ref()
-                    .and_then(|trailer| trailer.record.identity);
+                    .summary()
+                    .and_then(|summary| summary.record.identity);
                 self.identities
                     .extend(brought.map(|identity| (learner.server, identity)));
             }
@@ -231,7 +230,7 @@ impl Leader {
 
         let copy_of = |id| {
             let (_, learner) = of_server(&self.links, id)?;
-            learner.trailer.as_ref()?.record.standing.copy_of()
+            learner.summary()?.record.standing.copy_of()
         };
         let has_copy = |id| id == self.id || copy_of(id) == Some(own);
         let may_continue =
@@ -293,9 +292,13 @@ impl Leader {
             _ => ctx.plan_first_sync(learner, zxid, end),
         };
 
-        let trailer = learner.trailer.as_ref();
         let is_serving = self.phase == Phase::Serving;
-        identity::check_sync(learner.server, trailer, is_serving, &ctx.disk.trailer())?;
+        identity::check_sync(
+            learner.server,
+            learner.summary(),
+            is_serving,
+            &ctx.disk.summary(),
+        )?;
         self.open_sync(link, plan, end, ctx)
     }
 

@@ -6,6 +6,7 @@
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use proto::additions::lease::Lessee;
 use proto::additions::standing::Fetch;
+use proto::additions::trailer::{GreetingTrailer, LeaderInfoTrailer};
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
 use super::syncing::Sync;
@@ -38,11 +39,14 @@ impl Learner {
         let accepted = Zxid::new(ctx.disk.accepted_epoch(), 0);
         let greeting = QuorumPacket::with_data(kind, accepted, info.encode());
 
-        let mut trailer = ctx.disk.trailer();
-        trailer.takes_early_commits =
-            ctx.config.early_commits && !self.is_observer && !ctx.config.serves_observers;
         let lessee = Lessee(ctx.config.fresh_identity.0 as i64);
-        trailer.lessee = ctx.config.heartbeat.map(|_| lessee);
+        let trailer = GreetingTrailer {
+            sender: ctx.disk.summary(),
+            takes_early_commits: ctx.config.early_commits
+                && !self.is_observer
+                && !ctx.config.serves_observers,
+            lessee: ctx.config.heartbeat.map(|_| lessee),
+        };
         ctx.send(link, greeting.with_trailer(&trailer));
     }
 
@@ -56,8 +60,9 @@ impl Learner {
             return packet_out_of_place(packet, "waiting for LEADERINFO");
         }
 
-        let trailer = packet.trailer();
-        if let Some(other) = identity::foreign(&ctx.disk.trailer(), trailer.as_ref()) {
+        let trailer = packet.trailer::<LeaderInfoTrailer>();
+        let leader = trailer.as_ref().map(|trailer| &trailer.sender);
+        if let Some(other) = identity::foreign(&ctx.disk.summary(), leader) {
             ctx.out.push(Output::Foreign(self.leader, other));
             return Err(End::LookLater(other.describe(self.leader)));
         }

@@ -27,6 +27,7 @@ use base::time::PeerTime;
 use discovery::begin_sync;
 use proto::additions::standing::Fetch;
 use proto::additions::timeline::Timeline;
+use proto::additions::trailer::MemberSummary;
 use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
 use syncing::{Comparison, Sync};
@@ -284,9 +285,9 @@ impl Learner {
         );
         if may_update_record
             && has_leaders_history
-            && let Some(trailer) = packet.trailer()
+            && let Some(leader) = packet.trailer::<MemberSummary>()
         {
-            identity::learn(Some(&trailer), ctx);
+            identity::learn(Some(&leader), ctx);
         }
 
         match &mut self.phase {

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 
 use base::ids::{Epoch, LinkId, Zxid};
 use proto::additions::standing::{Fetch, MemberStanding};
+use proto::additions::trailer::NewLeaderTrailer;
 use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
 
@@ -196,8 +197,8 @@ impl Learner {
             sync.config = Some(config);
         }
 
-        let trailer = packet.trailer();
-        identity::learn(trailer.as_ref(), ctx);
+        let trailer = packet.trailer::<NewLeaderTrailer>();
+        identity::learn(trailer.as_ref().map(|trailer| &trailer.sender), ctx);
         ctx.disk.fenced_since = trailer.and_then(|trailer| trailer.fenced_since);
 
         // Before the epoch: a server whose ACK of NEWLEADER has counted must still vote after a

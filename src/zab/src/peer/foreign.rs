@@ -12,7 +12,7 @@
 
 use base::ids::ServerId;
 use base::time::PeerTime;
-use proto::additions::identity::Trailer;
+use proto::additions::trailer::{MemberSummary, NotificationTrailer};
 use proto::election::{Notification, PeerState};
 
 use super::{Peer, Role};
@@ -50,7 +50,7 @@ impl Peer {
     /// now, if it is.
     pub fn why_foreign(&self, server: ServerId) -> Option<Foreign> {
         let other = self.foreign.get(&server)?;
-        identity::foreign(&self.disk.trailer(), Some(other))
+        identity::foreign(&self.disk.summary(), Some(other))
     }
 
     fn is_foreign(&self, server: ServerId) -> bool {
@@ -66,17 +66,20 @@ impl Peer {
         said: &mut Report,
         out: &mut Vec<Output>,
     ) -> Result<bool, End> {
-        let trailer = said.trailer.as_deref();
-        let is_refusal = trailer.is_some_and(|trailer| trailer.is_refusal);
-        let foreign = identity::foreign(&self.disk.trailer(), trailer);
+        let sender = said.sender();
+        let is_refusal = said
+            .trailer
+            .as_ref()
+            .is_some_and(|trailer| trailer.is_refusal);
+        let foreign = identity::foreign(&self.disk.summary(), sender);
 
         // A Java server would take a refusal for a vote.
-        let is_asking = trailer.is_some() && !is_refusal && said.state == PeerState::Looking;
+        let is_asking = sender.is_some() && !is_refusal && said.state == PeerState::Looking;
         if is_asking && foreign.is_some() {
             out.push(Output::Notify(from, self.refusal()));
         }
 
-        if let Some((why, other)) = foreign.zip(trailer) {
+        if let Some((why, other)) = foreign.zip(sender) {
             base::hooks::reached("foreign member");
             out.push(Output::Foreign(from, why));
             if is_refusal {
@@ -103,9 +106,10 @@ impl Peer {
     }
 
     fn refusal(&self) -> Notification {
-        let trailer = Trailer {
+        let trailer = NotificationTrailer {
+            sender: self.disk.summary(),
             is_refusal: true,
-            ..self.disk.trailer()
+            ..NotificationTrailer::default()
         };
         Notification::from(Report {
             state: PeerState::Looking,
@@ -140,7 +144,7 @@ impl Peer {
         now: PeerTime,
         server: ServerId,
         why: Foreign,
-        other: &Trailer,
+        other: &MemberSummary,
         out: &mut Vec<Output>,
     ) -> Result<(), End> {
         let is_news = self.foreign.insert(server, other.clone()).is_none();

@@ -16,7 +16,8 @@ use std::time::Duration;
 use backlog::DiskLag;
 use base::ids::{Epoch, ServerId, Zxid};
 use base::time::PeerTime;
-use proto::additions::identity::{MemberRecord, Trailer};
+use proto::additions::identity::MemberRecord;
+use proto::additions::trailer::MemberSummary;
 use proto::election::PeerState;
 use proto::membership::{Membership, ServerLine};
 use proto::quorum::PacketKind;
@@ -65,7 +66,7 @@ pub struct Peer {
     /// How often this server started leading since it last served.
     attempts: u32,
     /// The listed servers whose last notification was foreign, with that notification's trailer.
-    foreign: BTreeMap<ServerId, Trailer>,
+    foreign: BTreeMap<ServerId, MemberSummary>,
     /// While this server abstains: a server of an ensemble that succeeds this one, and until when
     /// it counts as heard.
     superseded_by: Option<(ServerId, PeerTime)>,
@@ -340,7 +341,7 @@ impl Peer {
             Role::Leading(leader) => leader.tick(&mut ctx),
             Role::Learning(learner) => learner.tick(&mut ctx),
             Role::Looking => {
-                self.election.set_trailer(self.disk.trailer());
+                self.election.set_trailer(self.disk.summary());
                 let outcome = self.election.on_time(now, out);
                 self.decide(now, outcome, out);
                 Ok(())
@@ -450,7 +451,7 @@ impl Peer {
 
         self.hear_who_had_data(from, &said, out);
         // A reply carries this server's latest member record.
-        self.election.set_trailer(self.disk.trailer());
+        self.election.set_trailer(self.disk.summary());
         let mut outcome = self.election.on_notification(now, from, &said, out);
 
         if let Some(Outcome::NewerConfig(config)) = outcome {
@@ -486,7 +487,7 @@ impl Peer {
         assert!(self.disk.has_tree(), "an election without a tree");
         self.role = Role::Looking;
         let lost = self.lost.take();
-        self.election.set_trailer(self.disk.trailer());
+        self.election.set_trailer(self.disk.summary());
         self.election.abstains = self.superseded_by.is_some();
         self.election.look(now, candidacy(&self.disk), lost, out);
     }

@@ -23,7 +23,7 @@
 //! Examples: `transcripts/lost-volume.md`, `transcripts/stale-volume.md`.
 
 use base::ids::ServerId;
-use proto::additions::identity::Trailer;
+use proto::additions::trailer::MemberSummary;
 
 use super::{Peer, Role};
 use crate::ballot::Report;
@@ -40,7 +40,7 @@ impl Peer {
         said: &Report,
         out: &mut Vec<Output>,
     ) {
-        let Some(trailer) = &said.trailer else { return };
+        let Some(trailer) = said.sender() else { return };
         if !self.configs.lists(from) {
             return;
         }
@@ -96,7 +96,7 @@ impl Peer {
 
     /// If so, the others may serve without this member, which must no longer count on empty voters
     /// after a recovery.
-    fn has_history_reached_quorum(&self, from: ServerId, said: &Trailer) -> bool {
+    fn has_history_reached_quorum(&self, from: ServerId, said: &MemberSummary) -> bool {
         let has_history = !said.is_empty && !said.record.standing.is_lost();
         let is_reached =
             |id| [self.config.id, from].contains(&id) || said.record.reached.contains_key(&id);
@@ -105,7 +105,7 @@ impl Peer {
             && self.configs.met(is_reached)
     }
 
-    fn is_stale(&self, witness: ServerId, said: &Trailer) -> bool {
+    fn is_stale(&self, witness: ServerId, said: &MemberSummary) -> bool {
         let quorum = self.configs.quorum();
         let position = said.record.reached.get(&self.config.id);
         let is_behind = vote::is_stale(
@@ -143,7 +143,7 @@ impl Peer {
             _ => return,
         }
 
-        self.election.set_trailer(self.disk.trailer());
+        self.election.set_trailer(self.disk.summary());
         self.election.announce(out);
     }
 

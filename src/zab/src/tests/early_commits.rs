@@ -1,5 +1,6 @@
 //! Early commits, at the leader and at its partner.
 
+use proto::additions::trailer::GreetingTrailer;
 use proto::quorum::PacketKind;
 
 use super::leading::NONE;
@@ -159,7 +160,10 @@ fn follower_asks_only_with_the_setting() {
             panic!("{out:?}")
         };
         assert_eq!(
-            greeting.trailer().unwrap().takes_early_commits,
+            greeting
+                .trailer::<GreetingTrailer>()
+                .unwrap()
+                .takes_early_commits,
             early_commits
         );
     }

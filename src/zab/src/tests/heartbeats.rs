@@ -1,7 +1,7 @@
 //! Quick failure detection and leases, with a failure timeout of 500 ms and a `syncLimit` of 5 s.
 
-use proto::additions::identity::Trailer;
 use proto::additions::lease::Lease;
+use proto::additions::trailer::{GreetingTrailer, Trailer};
 use proto::election::PeerState;
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind};
 
@@ -409,7 +409,7 @@ fn observer_master_passes_on_no_more_than_its_own_lease() {
     script.step(Input::Accepted(OBSERVER));
     script.step(Input::Packet(
         OBSERVER,
-        greeting.with_trailer(&Trailer::decode("lessee=4").unwrap()),
+        greeting.with_trailer(&GreetingTrailer::decode("lessee=4").unwrap()),
     ));
     script.ack_epoch(4, 1, z(1, 3));
     let out = script.from(4, PacketKind::ACK, z(2, 0));

@@ -2,7 +2,7 @@
 
 use std::assert_matches;
 
-use proto::additions::identity::Trailer;
+use proto::additions::trailer::{MemberSummary, Trailer};
 use proto::election::PeerState;
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind};
 
@@ -19,8 +19,8 @@ fn record(text: &str) -> MemberRecord {
     MemberRecord::decode(text).unwrap()
 }
 
-fn trailer(text: &str) -> Trailer {
-    Trailer::decode(text).unwrap()
+fn trailer<T: Trailer>(text: &str) -> T {
+    T::decode(text).unwrap()
 }
 
 fn disk(text: &str) -> Durable {
@@ -47,7 +47,10 @@ fn greet(script: &mut Script, id: i64, accepted: i64, text: &str) -> Vec<String>
     let greeting = QuorumPacket::with_data(PacketKind::FOLLOWERINFO, z(accepted, 0), info.encode());
     let link = LinkId(id as u64);
     script.step(Input::Accepted(link));
-    script.step(Input::Packet(link, greeting.with_trailer(&trailer(text))))
+    script.step(Input::Packet(
+        link,
+        greeting.with_trailer(&trailer::<MemberSummary>(text)),
+    ))
 }
 
 fn serving(voters: i64, observers: i64) -> Cluster {
@@ -147,7 +150,10 @@ fn learner_promises_nothing_to_a_foreign_leader() {
     let mut script = Script::following(disk(OURS));
     script.step(Input::Connected(ServerId(2), UP));
     let info = QuorumPacket::with_number(PacketKind::LEADERINFO, z(50, 0), PROTOCOL_VERSION);
-    let out = script.step(Input::Packet(UP, info.with_trailer(&trailer(OTHERS))));
+    let out = script.step(Input::Packet(
+        UP,
+        info.with_trailer(&trailer::<MemberSummary>(OTHERS)),
+    ));
     assert_eq!(out, ["foreign 2", "9 close", "became Looking"]);
 }
 
@@ -201,12 +207,13 @@ fn identity_is_confirmed_only_by_a_quorum_of_ferrokeeper_voters() {
 fn learner_stores_the_identity_before_the_epoch_and_its_confirmation_later() {
     let mut script = Script::asking(disk(""), 2);
     script.up(PacketKind::DIFF, z(1, 3));
-    let new_leader = packet(PacketKind::NEWLEADER, z(2, 0)).with_trailer(&trailer("identity=a"));
+    let new_leader = packet(PacketKind::NEWLEADER, z(2, 0))
+        .with_trailer(&trailer::<MemberSummary>("identity=a"));
     let out = script.step(Input::Packet(UP, new_leader));
     assert_eq!(out, ["write record", "write current 2"]);
     script.persist_all();
     script.up(PacketKind::UPTODATE, Zxid(-1));
-    let ping = packet(PacketKind::PING, z(2, 0)).with_trailer(&trailer(OURS));
+    let ping = packet(PacketKind::PING, z(2, 0)).with_trailer(&trailer::<MemberSummary>(OURS));
     script.step(Input::Packet(UP, ping));
     script.up(PacketKind::PING, z(2, 0));
     assert_eq!(script.peer.record().identity, record(OURS).identity);

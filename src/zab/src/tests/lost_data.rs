@@ -1,7 +1,8 @@
 //! Members that come back without their data.
 
-use proto::additions::identity::{MemberRecord, Trailer};
+use proto::additions::identity::MemberRecord;
 use proto::additions::standing::MemberStanding;
+use proto::additions::trailer::{MemberSummary, NotificationTrailer};
 
 use super::cluster::{Cluster, Store};
 use super::*;
@@ -641,9 +642,13 @@ fn crash_during_the_sync_after_a_recovery_gives_an_old_member_no_quorum() {
 #[test]
 fn recovery_ends_when_another_member_has_the_history() {
     let mut cluster = running(3, 0);
-    let trailer = Trailer {
+    let sender = MemberSummary {
         record: cluster.peer(2).record().clone(),
-        ..Trailer::default()
+        ..MemberSummary::default()
+    };
+    let trailer = NotificationTrailer {
+        sender,
+        ..NotificationTrailer::default()
     };
     cluster.crash(1);
     cluster.crash(2);

@@ -1,8 +1,8 @@
 //! One peer. The test plays the disk, the network and all other servers. Outputs are compared as
 //! text.
 
-use proto::additions::identity::Trailer;
 use proto::additions::lease::Lease;
+use proto::additions::trailer::{GreetingTrailer, Trailer};
 use proto::additions::tree_check::TreeCheck;
 use proto::election::PeerState;
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind};
@@ -208,7 +208,8 @@ impl Script {
         };
         let mut info = QuorumPacket::with_data(kind, z(accepted, 0), info.encode());
         if self.takes_early_commits.contains(&id) {
-            info = info.with_trailer(&Trailer::decode("identity=7\nearly-commits=true").unwrap());
+            info = info
+                .with_trailer(&GreetingTrailer::decode("identity=7\nearly-commits=true").unwrap());
         }
         self.step(Input::Packet(LinkId(id as u64), info))
     }

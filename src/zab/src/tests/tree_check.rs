@@ -1,6 +1,6 @@
 //! Comparing trees: who is wrong, and who may take whose tree.
 
-use proto::additions::identity::Trailer;
+use proto::additions::trailer::GreetingTrailer;
 use proto::additions::tree_check::{Tally, TreeCheck};
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind};
 
@@ -37,7 +37,7 @@ fn leading(ferrokeepers: &[i64]) -> Script {
         let mut greeting =
             QuorumPacket::with_data(PacketKind::FOLLOWERINFO, z(1, 0), info.encode());
         if ferrokeepers.contains(&id) {
-            greeting = greeting.with_trailer(&Trailer::default());
+            greeting = greeting.with_trailer(&GreetingTrailer::default());
         }
         script.step(Input::Accepted(link));
         script.step(Input::Packet(link, greeting));

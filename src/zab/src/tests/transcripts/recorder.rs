@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use proto::additions::hand_over::HandOverMessage;
-use proto::additions::identity::Trailer;
 use proto::additions::standing::MemberStanding;
 use proto::additions::timeline::EpochTag;
+use proto::additions::trailer::NotificationTrailer;
 use proto::additions::tree_check::TreeCheck;
 use proto::election::PeerState;
 use proto::quorum::PacketKind;
@@ -253,13 +253,13 @@ fn describe_ballot(said: &Notification) -> String {
 }
 
 /// The parts of a notification's trailer that matter to the receiver, which has this store.
-fn describe_trailer(trailer: &Trailer, receiver: i64, store: &Store) -> Vec<String> {
-    let record = &trailer.record;
+fn describe_trailer(trailer: &NotificationTrailer, receiver: i64, store: &Store) -> Vec<String> {
+    let record = &trailer.sender.record;
     let receiver = ServerId(receiver);
     let has_no_history = store.current == Epoch::ZERO || store.record.standing.is_of_unknown_age();
     let history = vote::history(store.current, store.log_end());
     let position = record.reached.get(&receiver).filter(|at| **at > history);
-    let copy_end = trailer.copy_end;
+    let copy_end = trailer.sender.copy_end;
 
     let parts = [
         copy_end.map(|end| format!("my copy ends at {}", short(end))),
