@@ -12,8 +12,8 @@ use base::ids::{ServerId, Zxid};
 use base::time::PeerTime;
 use proto::additions::trailer::MemberSummary;
 
-use super::{ABSTENTION_TIMEOUT, Counting, Election, Round};
-use crate::Output;
+use super::{ABSTENTION_TIMEOUT, Counting, Election, ElectionCtx, Round, Winner};
+
 use crate::ballot::Ballot;
 use crate::vote::{self, Vote};
 
@@ -37,15 +37,15 @@ impl Deferral {
 
 impl Election {
     /// Returns the winning vote if this server has a copy that may lead.
-    pub(super) fn lead_from_copy(&mut self, round: &Round) -> Option<Vote> {
+    pub(super) fn lead_from_copy(&self, round: &Round, ctx: &ElectionCtx<'_>) -> Option<Winner> {
         let id = self.settings.id;
-        let copy_end = self.trailer.as_ref()?.copy_end?;
+        let copy_end = ctx.own.as_ref()?.copy_end?;
         let others = &round.others;
 
         // A copy keeps the committed writes only if no voter that this server hears may have more
         // (P2). Ranking is not enough, because a lost voter's imported or damaged files may be
         // ahead although they rank lower.
-        let has_best_copy = self.best_copy(round) == Some(id);
+        let has_best_copy = self.best_copy(round, ctx) == Some(id);
         // A server that yields, abstains or is no voter has not proposed itself.
         let is_candidate = round.initial.candidate() == Some(id);
         if !has_best_copy || !is_candidate || others.may_be_ahead() {
@@ -72,47 +72,45 @@ impl Election {
 
         // Discovery waits for the promises that `counting` demands. `is_lossless` only decides
         // whether the members raise the alarm `data_may_be_lost`.
-        self.counting = counting;
-        self.is_lossless = !self.is_quorum_lost(round);
-        Some(Vote {
-            leader: id,
-            zxid: copy_end,
-            round: self.clock,
-            peer_epoch: round.own.current_epoch,
+        Some(Winner {
+            counting,
+            is_lossless: !self.is_quorum_lost(round),
+            vote: Vote {
+                leader: id,
+                zxid: copy_end,
+                round: self.clock,
+                peer_epoch: round.own.current_epoch,
+            },
         })
     }
 
     /// Starts or stops deferring to a copy.
-    pub(super) fn defer_to_copy(&self, now: PeerTime, round: &mut Round, out: &mut Vec<Output>) {
+    pub(super) fn defer_to_copy(&self, round: &mut Round, ctx: &mut ElectionCtx<'_>) {
         let votes = |voter| voter == self.settings.id || round.others.is_intact(voter);
         let before = round.deferral;
         round.deferral = match before {
-            _ if !self.expects_invitation(round) => Deferral::None,
+            _ if !self.expects_invitation(round, ctx) => Deferral::None,
             Deferral::Expired => before,
             _ if !self.configs.enough(votes) => Deferral::Unlimited,
-            Deferral::None | Deferral::Unlimited => Deferral::Until(now + ABSTENTION_TIMEOUT),
-            Deferral::Until(due) if now < due => before,
+            Deferral::None | Deferral::Unlimited => Deferral::Until(ctx.now + ABSTENTION_TIMEOUT),
+            Deferral::Until(due) if ctx.now < due => before,
             Deferral::Until(_) => Deferral::Expired,
         };
 
         if round.deferral.is_waiting() != before.is_waiting() {
-            round.keep_asking(now);
-            self.propose(round, out);
-            self.settle_if_enough(now, round);
+            round.keep_asking(ctx.now);
+            self.propose(round, ctx);
+            self.settle_if_enough(round, ctx);
         }
-    }
-
-    pub(super) fn has_copy(&self) -> bool {
-        self.trailer.as_deref().is_some_and(has_copy)
     }
 
     /// The LOOKING voter with the best history, if that history is a copy. Its member may not know
     /// yet that it is lost. `None` if some history cannot be compared, like that of a Java server.
-    fn best_copy(&self, round: &Round) -> Option<ServerId> {
+    fn best_copy(&self, round: &Round, ctx: &ElectionCtx<'_>) -> Option<ServerId> {
         let others = round.others.reports.iter();
         let all = others
             .map(|(voter, (_, said))| (*voter, said.sender()))
-            .chain([(self.settings.id, self.trailer.as_deref())]);
+            .chain([(self.settings.id, ctx.own.as_ref())]);
         let (best, copy) = all
             .clone()
             .filter_map(|(voter, trailer)| Some((voter, trailer?)))
@@ -132,14 +130,14 @@ impl Election {
     /// False once this process has entered an epoch. If that followed a restore, the ensemble may
     /// have taken writes under the copy's zxids, and the copy must not displace those. Timelines
     /// make such a copy foreign, but a copy from Java has none.
-    fn expects_invitation(&self, round: &Round) -> bool {
+    fn expects_invitation(&self, round: &Round, ctx: &ElectionCtx<'_>) -> bool {
         let others = &round.others;
         let is_candidate = |copy| others.is_lost(copy) && !others.names_nobody(copy);
 
         let has_vote = self.configs.is_voter(self.settings.id)
             && matches!(round.initial, Ballot::For(_) | Ballot::Withheld { .. });
         let has_entered_epoch = round.own.current_epoch != self.at_start.current_epoch;
-        self.best_copy(round).is_some_and(is_candidate) && has_vote && !has_entered_epoch
+        self.best_copy(round, ctx).is_some_and(is_candidate) && has_vote && !has_entered_epoch
     }
 }
 

@@ -17,13 +17,13 @@
 use std::collections::BTreeMap;
 
 use base::ids::ServerId;
-use base::time::PeerTime;
+
 use proto::additions::trailer::MemberSummary;
 use proto::election::PeerState;
 
 use super::copies::{end, has_copy, rank};
-use super::{Election, Round, looking, supporters};
-use crate::Output;
+use super::{Election, ElectionCtx, Phase, Round, Winner, looking, supporters};
+
 use crate::ballot::{Ballot, Report};
 
 /// The voters that must support a new leader.
@@ -102,7 +102,10 @@ impl LookingVoters {
 impl Election {
     /// Whether a whole quorum had lost its data when the last election was decided.
     pub(crate) fn may_have_lost_writes(&self) -> bool {
-        self.counting == Counting::AllVoters && !self.is_lossless
+        let (Phase::Settled(decision) | Phase::Waiting(Some(decision))) = &self.phase else {
+            return false;
+        };
+        decision.counting == Counting::AllVoters && !decision.is_lossless
     }
 
     /// Whether the lost voters alone, which may include this server, may have committed a write.
@@ -117,37 +120,48 @@ impl Election {
 
     /// How the last election was decided.
     pub(crate) fn counting(&self) -> Counting {
-        self.counting
+        self.decision()
+            .map_or(Counting::IntactVoters, |decision| decision.counting)
     }
 
     /// Tells all voters, unasked, which leader this server has.
-    pub(crate) fn announce(&self, out: &mut Vec<Output>) {
+    pub(crate) fn announce(&self, ctx: &mut ElectionCtx<'_>) {
         let voters = self.configs.voters().into_iter();
         for voter in voters.filter(|voter| *voter != self.settings.id) {
-            self.tell_leader(voter, out);
+            self.tell_leader(voter, ctx);
         }
     }
 
     /// Voters that have lost data cannot see the end of an election coming, and would ask only
     /// after their backoff.
-    pub(crate) fn announce_to_lost_voters(&self, out: &mut Vec<Output>) {
-        if self.has_lost_voters {
-            self.announce(out);
+    pub(crate) fn announce_to_lost_voters(&self, ctx: &mut ElectionCtx<'_>) {
+        if self
+            .decision()
+            .is_some_and(|decision| decision.has_lost_voters)
+        {
+            self.announce(ctx);
         }
     }
 
     /// Notes what a voter reports about its data. Returns whether that changes the voter's
     /// [`VoterData`].
-    pub(super) fn note_report(&self, round: &mut Round, from: ServerId, said: &Report) -> bool {
+    pub(super) fn note_report(
+        &self,
+        round: &mut Round,
+        from: ServerId,
+        said: &Report,
+        ctx: &ElectionCtx<'_>,
+    ) -> bool {
+        let own = ctx.own.as_ref();
         let reports = &mut round.others.reports;
         if said.state != PeerState::Looking {
             return reports.remove(&from).is_some();
         }
 
         let theirs = said.sender();
-        let data = if !self.counts_as_lost(from, said) {
+        let data = if !self.counts_as_lost(from, said, own) {
             VoterData::Intact
-        } else if theirs.is_some_and(|theirs| self.may_be_ahead(from, theirs)) {
+        } else if theirs.is_some_and(|theirs| self.may_be_ahead(from, theirs, own)) {
             VoterData::LostMaybeAhead
         } else {
             VoterData::Lost
@@ -158,9 +172,8 @@ impl Election {
     }
 
     /// Whether a LOOKING server says that it is lost, or is empty and has had data.
-    fn counts_as_lost(&self, from: ServerId, said: &Report) -> bool {
+    fn counts_as_lost(&self, from: ServerId, said: &Report, own: Option<&MemberSummary>) -> bool {
         let is_empty = said.sender().is_some_and(|theirs| theirs.is_empty);
-        let own = self.trailer.as_ref();
         let had_data = own.is_some_and(|own| own.record.had_data.contains(&from));
         said.ballot.is_lost() || (is_empty && had_data)
     }
@@ -187,32 +200,36 @@ impl Election {
     /// Discards any vote that was cast by or for a voter before its loss was known.
     pub(super) fn discard_votes(
         &mut self,
-        now: PeerTime,
         round: &mut Round,
         from: ServerId,
         said: &Report,
-        out: &mut Vec<Output>,
+        ctx: &mut ElectionCtx<'_>,
     ) {
         if !said.ballot.is_lost() {
             // The voter does not know yet, and learns of the loss from any notification.
-            self.tell_proposal(from, round, out);
+            self.tell_proposal(from, round, ctx);
         }
 
         round.received.remove(&from);
         round.established.remove(&from);
         if round.proposal.is_some_and(|vote| vote.leader == from) {
             // The proposal names a history that is gone, and would beat every history that is left.
-            self.reject_stale_vote(round, self.clock, out);
+            self.reject_stale_vote(round, self.clock, ctx);
         }
 
-        round.keep_asking(now);
-        self.settle_if_enough(now, round);
+        round.keep_asking(ctx.now);
+        self.settle_if_enough(round, ctx);
     }
 
     /// Whether a voter's files may be newer than this server's, although they give that voter no
     /// vote: a better copy, other imported data, or damaged stores that had come further.
-    fn may_be_ahead(&self, from: ServerId, theirs: &MemberSummary) -> bool {
-        let Some(own) = &self.trailer else {
+    fn may_be_ahead(
+        &self,
+        from: ServerId,
+        theirs: &MemberSummary,
+        own: Option<&MemberSummary>,
+    ) -> bool {
+        let Some(own) = own else {
             return true;
         };
 
@@ -226,7 +243,7 @@ impl Election {
     }
 
     /// The rule by which the proposal has enough support, if any.
-    pub(super) fn support(&self, round: &Round) -> Option<Counting> {
+    pub(super) fn support(&self, round: &Round, ctx: &ElectionCtx<'_>) -> Option<Counting> {
         let vote = round.proposal?;
         let proposal = looking(vote);
         let agrees = supporters(&round.received, &proposal);
@@ -236,7 +253,7 @@ impl Election {
         let can_lead = vote.leader == id
             && round.ballot().shows_history()
             && self.configs.quorums[0].has_weight(id);
-        let own = self.trailer.as_ref();
+        let own = ctx.own.as_ref();
         let is_recovering = own.is_some_and(|own| own.record.is_recovering);
 
         if can_lead && is_recovering {
@@ -256,9 +273,9 @@ impl Election {
     }
 }
 
-/// The rule of a leader that invites servers to follow without a quorum, and whether all committed
-/// writes survive.
-pub(super) fn invitation(from: ServerId, said: &Report) -> Option<(Counting, bool)> {
+/// The winner, if the notification comes from a leader that invites servers to follow without a
+/// quorum of votes.
+pub(super) fn invitation(from: ServerId, said: &Report) -> Option<Winner> {
     let trailer = said.trailer.as_ref()?;
     let leads = said.state == PeerState::Leading && said.ballot.candidate() == Some(from);
     let counting = if trailer.sender.record.is_recovering {
@@ -266,5 +283,9 @@ pub(super) fn invitation(from: ServerId, said: &Report) -> Option<(Counting, boo
     } else {
         Counting::AllVoters
     };
-    (leads && trailer.counts_lost_voters).then_some((counting, trailer.is_lossless))
+    (leads && trailer.counts_lost_voters).then_some(Winner {
+        vote: said.ballot.vote()?,
+        counting,
+        is_lossless: trailer.is_lossless,
+    })
 }

@@ -62,6 +62,28 @@ pub struct ElectionSettings {
     pub finalize_wait: Duration,
     /// Whether to adopt newer configurations that other servers send.
     pub reconfig_enabled: bool,
+    /// See [`Durable::is_declared_new`](crate::Durable::is_declared_new).
+    pub is_declared_new: bool,
+}
+
+/// What the caller lends to the election for one call.
+#[derive(Debug)]
+pub struct ElectionCtx<'a> {
+    pub now: PeerTime,
+    /// This server's data as it is now, for the rules about lost data and for the trailers of
+    /// notifications. With `None` the server sends no trailers, like a Java server.
+    pub own: Option<MemberSummary>,
+    pub out: &'a mut Vec<Output>,
+}
+
+impl<'a> ElectionCtx<'a> {
+    pub fn without_trailer(now: PeerTime, out: &'a mut Vec<Output>) -> ElectionCtx<'a> {
+        ElectionCtx {
+            now,
+            own: None,
+            out,
+        }
+    }
 }
 
 /// This server's credentials as a leader. They go into a vote only if the configuration makes the
@@ -72,6 +94,9 @@ pub struct Candidacy {
     /// The end of the durable log, committed or not.
     pub zxid: Zxid,
     pub current_epoch: Epoch,
+    /// This server casts no vote, and only looks for a leader that has a quorum, because the
+    /// ensemble has been recovered elsewhere.
+    pub abstains: bool,
 }
 
 impl Candidacy {
@@ -112,35 +137,61 @@ pub struct Election {
     /// The round number (logical clock). Incremented for each election, and raised to match other
     /// servers' rounds. Not persisted.
     clock: i64,
-    /// The vote that won this server's last election. [`Election::joined`] updates its epoch.
+    /// The vote that won this server's last election. [`Election::joined`] updates the epoch. The
+    /// vote outlives the [`Decision`], because non-voters are answered with it in every phase.
     vote: Option<Vote>,
-    /// The servers that agreed with that vote when it won. Empty if there was no election.
-    decided_by: BTreeSet<ServerId>,
-    counting: Counting,
-    /// With [`Counting::AllVoters`]: the voters that had lost data were no quorum.
-    is_lossless: bool,
-    /// This server casts no vote, and only looks for a leader that has a quorum. Set before
-    /// [`Election::look`].
-    pub(crate) abstains: bool,
-    /// See [`Durable::is_declared_new`](crate::Durable::is_declared_new).
-    pub(crate) is_declared_new: bool,
-    /// Voters that have lost data were waiting when that vote won.
-    has_lost_voters: bool,
-    /// This server leads with the help of such voters, or from a copy, and does not serve yet.
-    invites: bool,
     /// For how long this server is no candidate in its next election.
     yield_for: Option<Duration>,
     phase: Phase,
-    /// Sent with each notification.
-    trailer: Option<Box<MemberSummary>>,
 }
 
 #[derive(Debug)]
 enum Phase {
-    /// No leader, and not looking for one yet.
-    Waiting,
+    /// No leader, and not looking for one yet. If this server has just left a leader, the decision
+    /// for that leader remains, because the driver may not have raised its alarm yet.
+    Waiting(Option<Decision>),
     Looking(Box<Round>),
-    Settled(PeerState),
+    Settled(Decision),
+}
+
+/// A vote that has won, and the rule by which it has won.
+#[derive(Clone, Copy, Debug)]
+struct Winner {
+    vote: Vote,
+    counting: Counting,
+    /// The voters that have lost data are no quorum, so every committed write has survived.
+    is_lossless: bool,
+}
+
+/// How this server came to its leader.
+#[derive(Debug)]
+struct Decision {
+    /// Whether this server leads, follows or observes.
+    state: PeerState,
+    counting: Counting,
+    /// See [`Winner::is_lossless`].
+    is_lossless: bool,
+    /// The servers that agreed with the winning vote.
+    supporters: BTreeSet<ServerId>,
+    /// The election needed voters that have lost data, or some of those were waiting.
+    has_lost_voters: bool,
+    /// If this server leads, it asks the others to follow without a quorum of votes. That is so if
+    /// it leads from a copy or with the help of lost voters, and does not serve yet.
+    invites: bool,
+}
+
+impl Decision {
+    /// The decision of a server that knows its leader without an election.
+    fn without_election(status: Status) -> Decision {
+        Decision {
+            state: peer_state(status),
+            counting: Counting::IntactVoters,
+            is_lossless: true,
+            supporters: BTreeSet::new(),
+            has_lost_voters: false,
+            invites: false,
+        }
+    }
 }
 
 /// The configurations that decide the election.
@@ -279,22 +330,9 @@ impl Election {
             at_start: candidacy,
             clock: 0,
             vote: None,
-            decided_by: BTreeSet::new(),
-            counting: Counting::IntactVoters,
-            is_lossless: false,
-            abstains: false,
-            is_declared_new: false,
-            has_lost_voters: false,
-            invites: false,
             yield_for: None,
-            phase: Phase::Waiting,
-            trailer: None,
+            phase: Phase::Waiting(None),
         }
-    }
-
-    /// Sets what later notifications say about this server.
-    pub(crate) fn set_trailer(&mut self, trailer: MemberSummary) {
-        self.trailer = Some(Box::new(trailer));
     }
 
     /// Sets the configurations. If the members changed, a running election has to be restarted.
@@ -307,30 +345,42 @@ impl Election {
     /// and unable to tell them.
     pub fn reset(&mut self) {
         self.clock = 0;
-        self.phase = Phase::Waiting;
+        self.phase = Phase::Waiting(None);
     }
 
     /// Leaves the current leader without starting an election yet.
     pub fn pause(&mut self) {
-        self.phase = Phase::Waiting;
+        self.phase = Phase::Waiting(
+            match std::mem::replace(&mut self.phase, Phase::Waiting(None)) {
+                Phase::Waiting(last) => last,
+                Phase::Looking(_) => None,
+                Phase::Settled(decision) => Some(decision),
+            },
+        );
+    }
+
+    /// How this server came to its leader. `None` without a leader.
+    fn decision(&self) -> Option<&Decision> {
+        match &self.phase {
+            Phase::Settled(decision) => Some(decision),
+            Phase::Waiting(_) | Phase::Looking(_) => None,
+        }
     }
 
     /// Starts an election. `former_leader` is the leader that this server lost.
     pub fn look(
         &mut self,
-        now: PeerTime,
         candidacy: Candidacy,
         former_leader: Option<ServerId>,
-        out: &mut Vec<Output>,
+        ctx: &mut ElectionCtx<'_>,
     ) {
         self.clock = self.clock.saturating_add(1);
-        self.counting = Counting::IntactVoters;
 
         let id = self.settings.id;
         let is_observer = self.configs.role(id) == Role::Observer;
         let yielding = self.yield_for.take().map(Yielding::new);
         let is_candidate =
-            self.configs.quorums[0].is_voter(id) && yielding.is_none() && !self.abstains;
+            self.configs.quorums[0].is_voter(id) && yielding.is_none() && !candidacy.abstains;
         let initial = if is_observer {
             Ballot::Observer
         } else if is_candidate {
@@ -358,11 +408,11 @@ impl Election {
                 0
             },
             heard: BTreeSet::new(),
-            wake: Wake::Repeat(now + resend_interval),
+            wake: Wake::Repeat(ctx.now + resend_interval),
         };
 
-        self.propose(&mut round, out);
-        self.settle_if_enough(now, &mut round);
+        self.propose(&mut round, ctx);
+        self.settle_if_enough(&mut round, ctx);
         self.phase = Phase::Looking(Box::new(round));
     }
 
@@ -374,10 +424,7 @@ impl Election {
 
     /// Settles on the last leader again, without an election.
     pub(crate) fn settle(&mut self, out_of: Status) {
-        self.decided_by.clear();
-        self.counting = Counting::IntactVoters;
-        self.invites = false;
-        self.phase = Phase::Settled(peer_state(out_of));
+        self.phase = Phase::Settled(Decision::without_election(out_of));
     }
 
     /// Whether this server has just started, and finds a Java voter in an election that began
@@ -395,7 +442,8 @@ impl Election {
 
     /// Whether `voter` supported the winner of this server's last election.
     pub(crate) fn was_decided_by(&self, voter: ServerId) -> bool {
-        self.decided_by.contains(&voter)
+        self.decision()
+            .is_some_and(|decision| decision.supporters.contains(&voter))
     }
 
     /// Sets the epoch of the ensemble that this server leads or has joined. Joining servers compare
@@ -404,7 +452,9 @@ impl Election {
         if let Some(vote) = &mut self.vote {
             vote.peer_epoch = epoch;
         }
-        self.invites = false;
+        if let Phase::Settled(decision) = &mut self.phase {
+            decision.invites = false;
+        }
     }
 
     /// The vote that won this server's last election.
@@ -426,32 +476,34 @@ impl Election {
                 }
                 Wake::Settle(at) => Some(at),
             },
-            Phase::Waiting | Phase::Settled(_) => None,
+            Phase::Waiting(_) | Phase::Settled(_) => None,
         }
     }
 
     /// To be called when [`Election::deadline`] is reached.
-    pub fn on_time(&mut self, now: PeerTime, out: &mut Vec<Output>) -> Option<Outcome> {
+    pub fn on_time(&mut self, ctx: &mut ElectionCtx<'_>) -> Option<Outcome> {
         // A server that has yielded for long enough starts a new round, in which it may be a
         // candidate again.
         if let Phase::Looking(round) = &self.phase
             && let (Wake::Repeat(_), Some(yielding)) = (round.wake, round.yielding)
-            && yielding.until.is_some_and(|until| until <= now)
+            && yielding.until.is_some_and(|until| until <= ctx.now)
         {
-            self.look(now, round.own, None, out);
+            self.look(round.own, None, ctx);
         }
 
-        self.with_round(|election, round| match round.wake {
-            Wake::Settle(at) if now >= at => {
-                election.counting = election.support(round).unwrap_or(Counting::IntactVoters);
-                election.is_lossless = !election.is_quorum_lost(round);
-                round.proposal
-            }
-            Wake::Repeat(at) if now >= at => {
+        self.with_round(ctx, |election, round, ctx| match round.wake {
+            Wake::Settle(at) if ctx.now >= at => Some(Winner {
+                vote: round.proposal?,
+                counting: election
+                    .support(round, ctx)
+                    .unwrap_or(Counting::IntactVoters),
+                is_lossless: !election.is_quorum_lost(round),
+            }),
+            Wake::Repeat(at) if ctx.now >= at => {
                 if round.quick_resends > 0 {
                     round.quick_resends -= 1;
                 } else {
-                    let is_holding_back = election.abstains
+                    let is_holding_back = round.own.abstains
                         || round.deferral.is_waiting()
                         || round.founds_beside_data(round.ballot());
                     let interval_max = if is_holding_back {
@@ -461,13 +513,13 @@ impl Election {
                     };
                     round.resend_interval = (round.resend_interval * 2).min(interval_max);
                 }
-                round.wake = Wake::Repeat(now + round.resend_interval);
+                round.wake = Wake::Repeat(ctx.now + round.resend_interval);
 
-                election.propose(round, out);
-                election.forget_silent_voters(now, round);
-                election.defer_to_copy(now, round, out);
+                election.propose(round, ctx);
+                election.forget_silent_voters(round, ctx);
+                election.defer_to_copy(round, ctx);
                 // A sole voter gets no notification.
-                election.lead_from_copy(round)
+                election.lead_from_copy(round, ctx)
             }
             _ => None,
         })
@@ -476,10 +528,9 @@ impl Election {
     /// Handles a notification from another server. Either server may be in any state.
     pub fn on_notification(
         &mut self,
-        now: PeerTime,
         from: ServerId,
         notification: &Report,
-        out: &mut Vec<Output>,
+        ctx: &mut ElectionCtx<'_>,
     ) -> Option<Outcome> {
         if let Some(config) = self.newer_config(notification) {
             return Some(Outcome::NewerConfig(config));
@@ -491,29 +542,29 @@ impl Election {
             if self.answers_non_voter(notification) {
                 let first = self.at_start.ballot(self.settings.id, self.clock);
                 let ballot = self.vote.map_or(first, Ballot::For);
-                self.tell(from, ballot, self.clock, self.state(), out);
+                self.tell(from, ballot, self.clock, self.state(), ctx);
             }
             return None;
         }
 
         match self.phase {
-            Phase::Waiting => None,
+            Phase::Waiting(_) => None,
             Phase::Settled(_) => {
                 if notification.state == PeerState::Looking {
-                    self.tell_leader(from, out);
+                    self.tell_leader(from, ctx);
                 }
                 None
             }
-            Phase::Looking(_) => self.with_round(|election, round| {
-                round.hear(now, from, election.settings.min_notification);
-                election.note_data(now, round, from, notification);
+            Phase::Looking(_) => self.with_round(ctx, |election, round, ctx| {
+                round.hear(ctx.now, from, election.settings.min_notification);
+                election.note_data(ctx.now, round, from, notification);
 
-                let has_changed = election.note_report(round, from, notification);
+                let has_changed = election.note_report(round, from, notification, ctx);
                 if has_changed && round.others.is_lost(from) {
-                    election.discard_votes(now, round, from, notification, out);
+                    election.discard_votes(round, from, notification, ctx);
                 }
                 if invitation(from, notification).is_none() {
-                    election.defer_to_copy(now, round, out);
+                    election.defer_to_copy(round, ctx);
                 }
 
                 let needs_response = notification.state == PeerState::Looking
@@ -521,11 +572,11 @@ impl Election {
                         || notification.round < election.clock);
                 // A non-voter must not respond here: the sender would respond in turn, forever.
                 if needs_response && election.configs.is_voter(election.settings.id) {
-                    election.tell_proposal(from, round, out);
+                    election.tell_proposal(from, round, ctx);
                 }
 
-                let decided = election.weigh(now, round, from, notification, out);
-                decided.or_else(|| election.lead_from_copy(round))
+                let decided = election.weigh(round, from, notification, ctx);
+                decided.or_else(|| election.lead_from_copy(round, ctx))
             }),
         }
     }
@@ -544,21 +595,24 @@ impl Election {
         }
     }
 
-    /// Runs `work` on the current round. If it returns a vote, that vote wins.
+    /// Runs `work` on the current round. If `work` returns a winner, the election is over.
     fn with_round(
         &mut self,
-        work: impl FnOnce(&mut Election, &mut Round) -> Option<Vote>,
+        ctx: &mut ElectionCtx<'_>,
+        work: impl FnOnce(&mut Election, &mut Round, &mut ElectionCtx<'_>) -> Option<Winner>,
     ) -> Option<Outcome> {
-        let phase = std::mem::replace(&mut self.phase, Phase::Waiting);
+        let phase = std::mem::replace(&mut self.phase, Phase::Waiting(None));
         let Phase::Looking(mut round) = phase else {
             self.phase = phase;
             return None;
         };
 
-        let Some(vote) = work(self, &mut round) else {
+        let Some(winner) = work(self, &mut round, ctx) else {
             self.phase = Phase::Looking(round);
             return None;
         };
+
+        let vote = winner.vote;
 
         let id = self.settings.id;
         let status = match self.configs.role(id) {
@@ -569,13 +623,18 @@ impl Election {
 
         let all = round.received.iter().chain(&round.established);
         let agreeing = all.filter(|(_, said)| said.vote.leader == vote.leader);
-        self.decided_by = agreeing.map(|(voter, _)| *voter).collect();
+        let leads_from_copy = vote.leader == id && ctx.own.as_ref().is_some_and(copies::has_copy);
+        let invites = winner.counting != Counting::IntactVoters || leads_from_copy;
 
         self.vote = Some(vote);
-        let leads_from_copy = vote.leader == id && self.has_copy();
-        self.invites = self.counting != Counting::IntactVoters || leads_from_copy;
-        self.has_lost_voters = self.invites || round.others.has_lost_voter();
-        self.phase = Phase::Settled(peer_state(status));
+        self.phase = Phase::Settled(Decision {
+            state: peer_state(status),
+            counting: winner.counting,
+            is_lossless: winner.is_lossless,
+            supporters: agreeing.map(|(voter, _)| *voter).collect(),
+            has_lost_voters: invites || round.others.has_lost_voter(),
+            invites,
+        });
         Some(Outcome::Decided(status))
     }
 
@@ -594,26 +653,24 @@ impl Election {
     }
 
     fn state(&self) -> PeerState {
-        match self.phase {
-            Phase::Waiting | Phase::Looking(_) => PeerState::Looking,
-            Phase::Settled(state) => state,
-        }
+        self.decision()
+            .map_or(PeerState::Looking, |decision| decision.state)
     }
 
     /// Tells a server which leader this one has, if any.
-    fn tell_leader(&self, to: ServerId, out: &mut Vec<Output>) {
-        if let (Phase::Settled(state), Some(vote)) = (&self.phase, self.vote) {
-            self.tell(to, Ballot::For(vote), vote.round, *state, out);
+    fn tell_leader(&self, to: ServerId, ctx: &mut ElectionCtx<'_>) {
+        if let (Some(decision), Some(vote)) = (self.decision(), self.vote) {
+            self.tell(to, Ballot::For(vote), vote.round, decision.state, ctx);
         }
     }
 
-    fn tell_proposal(&self, to: ServerId, round: &Round, out: &mut Vec<Output>) {
+    fn tell_proposal(&self, to: ServerId, round: &Round, ctx: &mut ElectionCtx<'_>) {
         let ballot = if round.deferral.is_waiting() {
             round.ballot().deferred()
         } else {
             round.ballot()
         };
-        self.tell(to, ballot, self.clock, PeerState::Looking, out);
+        self.tell(to, ballot, self.clock, PeerState::Looking, ctx);
     }
 
     fn tell(
@@ -622,14 +679,16 @@ impl Election {
         ballot: Ballot,
         round: i64,
         state: PeerState,
-        out: &mut Vec<Output>,
+        ctx: &mut ElectionCtx<'_>,
     ) {
-        let counts_lost_voters = self.invites && state == PeerState::Leading;
-        let trailer = self.trailer.as_deref().map(|own| {
+        let inviting = self
+            .decision()
+            .filter(|decision| decision.invites && state == PeerState::Leading);
+        let trailer = ctx.own.clone().map(|sender| {
             Box::new(NotificationTrailer {
-                sender: own.clone(),
-                counts_lost_voters,
-                is_lossless: counts_lost_voters && self.is_lossless,
+                sender,
+                counts_lost_voters: inviting.is_some(),
+                is_lossless: inviting.is_some_and(|decision| decision.is_lossless),
                 ..NotificationTrailer::default()
             })
         });
@@ -642,15 +701,15 @@ impl Election {
             config: Some(self.configs.text.clone()),
             trailer,
         };
-        out.push(Output::Notify(to, report.into()));
+        ctx.out.push(Output::Notify(to, report.into()));
     }
 
     /// Sends the proposal to all other voters, and counts this server's own vote.
-    fn propose(&self, round: &mut Round, out: &mut Vec<Output>) {
+    fn propose(&self, round: &mut Round, ctx: &mut ElectionCtx<'_>) {
         let id = self.settings.id;
         let voters = self.configs.voters();
         for voter in voters.iter().filter(|voter| **voter != id) {
-            self.tell_proposal(*voter, round, out);
+            self.tell_proposal(*voter, round, ctx);
         }
 
         if let Some(proposal) = round.proposal
@@ -666,15 +725,14 @@ impl Election {
     /// quorum wins later, in [`Election::on_time`].
     fn weigh(
         &mut self,
-        now: PeerTime,
         round: &mut Round,
         from: ServerId,
         notification: &Report,
-        out: &mut Vec<Output>,
-    ) -> Option<Vote> {
+        ctx: &mut ElectionCtx<'_>,
+    ) -> Option<Winner> {
         let is_looking = notification.state == PeerState::Looking;
         if let Some(yielding) = round.yielding.as_mut().filter(|_| is_looking) {
-            yielding.voter_looks(now);
+            yielding.voter_looks(ctx.now);
         }
         let vote = notification.ballot.vote()?;
 
@@ -698,11 +756,9 @@ impl Election {
 
         // An invitation comes from a leader that has a copy or needs lost voters. It needs no
         // quorum of votes, because the leader checks its rule again in discovery.
-        if let Some((counting, is_lossless)) = invitation(from, notification) {
+        if let Some(winner) = invitation(from, notification) {
             self.clock = vote.round;
-            self.counting = counting;
-            self.is_lossless = is_lossless;
-            return Some(vote);
+            return Some(winner);
         }
 
         // Once a quorum agrees, a vote that is no better does not reopen the election.
@@ -712,20 +768,20 @@ impl Election {
             if is_looking {
                 // This also records a vote of the current round, so the wait can end as soon as all
                 // voters agree.
-                self.correct(round, from, vote, out);
+                self.correct(round, from, vote, ctx);
             } else if notification.state == PeerState::Leading {
                 // If the candidate already leads in this round, this entry makes `finalize_delay`
                 // end the wait.
                 round.established.insert(from, received(vote, notification));
             }
-            round.wake = Wake::Settle(now + self.finalize_delay(round));
+            round.wake = Wake::Settle(ctx.now + self.finalize_delay(round));
             return None;
         }
 
-        round.keep_asking(now);
+        round.keep_asking(ctx.now);
         let joined = match notification.state {
             PeerState::Looking => {
-                self.count(round, from, vote, out);
+                self.count(round, from, vote, ctx);
                 None
             }
             // An empty newcomer does not follow a leader without a history while some voter shows
@@ -736,9 +792,13 @@ impl Election {
         };
 
         if joined.is_none() {
-            self.settle_if_enough(now, round);
+            self.settle_if_enough(round, ctx);
         }
-        joined
+        joined.map(|vote| Winner {
+            vote,
+            counting: Counting::IntactVoters,
+            is_lossless: true,
+        })
     }
 
     fn only_observes(&self) -> bool {
@@ -747,8 +807,8 @@ impl Election {
     }
 
     /// Counts the vote of another LOOKING server.
-    fn count(&mut self, round: &mut Round, from: ServerId, vote: Vote, out: &mut Vec<Output>) {
-        if round.initial.is_lost() || self.abstains {
+    fn count(&mut self, round: &mut Round, from: ServerId, vote: Vote, ctx: &mut ElectionCtx<'_>) {
+        if round.initial.is_lost() || round.own.abstains {
             return;
         }
 
@@ -766,12 +826,12 @@ impl Election {
         };
         let is_better = self.configs.is_better(&vote, rival);
         if is_better && round.initial.candidate() == Some(vote.leader) {
-            self.reject_stale_vote(round, vote.round, out);
+            self.reject_stale_vote(round, vote.round, ctx);
             return;
         }
 
         if !is_other_round && !is_better {
-            self.correct(round, from, vote, out);
+            self.correct(round, from, vote, ctx);
             return;
         }
 
@@ -781,7 +841,7 @@ impl Election {
         }
         let best = if is_better { Some(vote) } else { rival };
         round.proposal = best.map(|best| self.in_this_round(best));
-        self.propose(round, out);
+        self.propose(round, ctx);
         round.received.insert(from, looking(vote));
     }
 
@@ -789,11 +849,11 @@ impl Election {
     /// that long once, but a leader truncated it or the disk lost entries. A new round makes all
     /// servers discard the stale votes. Java adopts such a vote, and may be elected for a log that
     /// it does not have.
-    fn reject_stale_vote(&mut self, round: &mut Round, cast_in: i64, out: &mut Vec<Output>) {
+    fn reject_stale_vote(&mut self, round: &mut Round, cast_in: i64, ctx: &mut ElectionCtx<'_>) {
         self.clock = cast_in.saturating_add(1);
         round.received.clear();
         round.proposal = round.initial.vote().map(|own| self.in_this_round(own));
-        self.propose(round, out);
+        self.propose(round, ctx);
     }
 
     fn in_this_round(&self, vote: Vote) -> Vote {
@@ -807,14 +867,14 @@ impl Election {
     /// because it still had a leader. In Java the sender waits until the proposal is resent. Each
     /// vote gets only one response, because servers with different configurations may disagree
     /// about which vote is better.
-    fn correct(&self, round: &mut Round, from: ServerId, vote: Vote, out: &mut Vec<Output>) {
+    fn correct(&self, round: &mut Round, from: ServerId, vote: Vote, ctx: &mut ElectionCtx<'_>) {
         if vote.round != self.clock {
             return;
         }
         let before = round.received.insert(from, looking(vote));
         let is_news = before.is_none_or(|before| before.vote != vote);
         if is_news && Some(vote) != round.proposal {
-            self.tell_proposal(from, round, out);
+            self.tell_proposal(from, round, ctx);
         }
     }
 
@@ -874,14 +934,14 @@ impl Election {
         self.configs.enough(supporters(votes, heard))
     }
 
-    fn settle_if_enough(&self, now: PeerTime, round: &mut Round) {
+    fn settle_if_enough(&self, round: &mut Round, ctx: &ElectionCtx<'_>) {
         // A LOOKING voter responds to an observer with the winner of its previous election, who may
         // be dead or frozen. The observer still passes votes on: a proposed configuration that the
         // observer has missed may need them.
         let is_stale = self.only_observes() && round.former_leader == round.ballot().candidate();
         let waits = round.deferral.is_waiting() || round.founds_beside_data(round.ballot());
-        if !is_stale && !waits && self.support(round).is_some() {
-            round.wake = Wake::Settle(now + self.finalize_delay(round));
+        if !is_stale && !waits && self.support(round, ctx).is_some() {
+            round.wake = Wake::Settle(ctx.now + self.finalize_delay(round));
         }
     }
 

@@ -11,7 +11,7 @@
 use base::ids::ServerId;
 use base::time::PeerTime;
 
-use super::{ABSTENTION_TIMEOUT, Election, Phase, Round};
+use super::{ABSTENTION_TIMEOUT, Election, ElectionCtx, Phase, Round};
 use crate::ballot::{Ballot, Report};
 
 impl Round {
@@ -44,7 +44,7 @@ impl Election {
         let is_newcomer = matches!(round.initial, Ballot::For(_) | Ballot::Withheld { .. })
             && !round.initial.shows_history()
             && self.configs.is_voter(self.settings.id)
-            && !self.is_declared_new;
+            && !self.settings.is_declared_new;
         // An empty voter may pass on another's vote.
         let is_empty = said.sender().is_some_and(|theirs| theirs.is_empty);
         let shows_data = !is_empty && said.ballot.shows_history();
@@ -62,11 +62,11 @@ impl Election {
     }
 
     /// Forgets the voters that no longer respond. The votes that have arrived may then be enough.
-    pub(super) fn forget_silent_voters(&self, now: PeerTime, round: &mut Round) {
+    pub(super) fn forget_silent_voters(&self, round: &mut Round, ctx: &ElectionCtx<'_>) {
         let has_waited = round.founds_beside_data(round.ballot());
-        round.voters_with_data.retain(|_, until| *until > now);
+        round.voters_with_data.retain(|_, until| *until > ctx.now);
         if has_waited {
-            self.settle_if_enough(now, round);
+            self.settle_if_enough(round, ctx);
         }
     }
 }

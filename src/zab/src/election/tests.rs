@@ -22,6 +22,7 @@ fn settings(id: i64) -> ElectionSettings {
         max_notification: MAX,
         finalize_wait: WAIT,
         reconfig_enabled: true,
+        is_declared_new: false,
     }
 }
 
@@ -37,6 +38,7 @@ fn candidacy(epoch: i64, zxid: i64) -> Candidacy {
         standing: MemberStanding::Intact,
         zxid: Zxid(zxid),
         current_epoch: Epoch(epoch),
+        abstains: false,
     }
 }
 
@@ -53,7 +55,11 @@ impl Server {
             election: Election::new(settings(id), candidacy, &three(), None),
             out: Vec::new(),
         };
-        server.election.look(NOW, candidacy, None, &mut server.out);
+        server.election.look(
+            candidacy,
+            None,
+            &mut ElectionCtx::without_trailer(NOW, &mut server.out),
+        );
         server
     }
 
@@ -63,13 +69,17 @@ impl Server {
 
     fn hears_at(&mut self, now: PeerTime, from: i64, n: Notification) -> Option<Outcome> {
         self.out.clear();
-        self.election
-            .on_notification(now, ServerId(from), &n.into(), &mut self.out)
+        self.election.on_notification(
+            ServerId(from),
+            &n.into(),
+            &mut ElectionCtx::without_trailer(now, &mut self.out),
+        )
     }
 
     fn on_time(&mut self, now: PeerTime) -> Option<Outcome> {
         self.out.clear();
-        self.election.on_time(now, &mut self.out)
+        self.election
+            .on_time(&mut ElectionCtx::without_trailer(now, &mut self.out))
     }
 
     /// The notifications: receiver, state, leader, zxid, round, epoch.
@@ -125,7 +135,11 @@ fn election_needs_quorum_of_proposed_config_too() {
         .unwrap();
     let mut election = Election::new(settings(1), candidacy(1, 5), &three(), Some(&seen));
     let mut out = Vec::new();
-    election.look(NOW, candidacy(1, 5), None, &mut out);
+    election.look(
+        candidacy(1, 5),
+        None,
+        &mut ElectionCtx::without_trailer(NOW, &mut out),
+    );
     let mut server = Server { election, out };
     let asked: Vec<i64> = server.said().iter().map(|said| said.0).collect();
     assert_eq!(asked, [2, 3, 5, 6]);
@@ -149,7 +163,11 @@ fn joins_leader_that_does_not_know_last_seen_config() {
         .unwrap();
     let mut election = Election::new(settings(1), candidacy(1, 5), &three(), Some(&seen));
     let mut out = Vec::new();
-    election.look(NOW, candidacy(1, 5), None, &mut out);
+    election.look(
+        candidacy(1, 5),
+        None,
+        &mut ElectionCtx::without_trailer(NOW, &mut out),
+    );
     let mut server = Server { election, out };
     server.hears(2, told(Following, 3, 4, 9, 2));
     assert_eq!(
@@ -175,9 +193,11 @@ fn non_candidate_adopts_round_of_candidate() {
     let mut server = Server::looking(9, candidacy(3, 7));
     server.election.reset();
     for _ in 0..3 {
-        server
-            .election
-            .look(NOW, candidacy(3, 7), None, &mut server.out);
+        server.election.look(
+            candidacy(3, 7),
+            None,
+            &mut ElectionCtx::without_trailer(NOW, &mut server.out),
+        );
     }
     server.hears(1, told(Looking, 1, 5, 1, 3));
     assert_eq!(server.said()[0], (1, Looking, 1, 5, 1, 3));
@@ -262,17 +282,21 @@ fn unanimous_vote_skips_finalize_wait() {
 fn lost_leaders_vote_is_not_awaited() {
     let lost = Some(ServerId(3));
     let mut server = Server::looking(2, candidacy(1, 5));
-    server
-        .election
-        .look(NOW, candidacy(1, 5), lost, &mut Vec::new());
+    server.election.look(
+        candidacy(1, 5),
+        lost,
+        &mut ElectionCtx::without_trailer(NOW, &mut Vec::new()),
+    );
     server.hears(1, told(Looking, 2, 5, 2, 1));
     assert_eq!(server.on_time(NOW), decided(Status::Leading));
 
     // If the lost leader is alive, its vote counts.
     let mut server = Server::looking(2, candidacy(1, 5));
-    server
-        .election
-        .look(NOW, candidacy(1, 5), lost, &mut Vec::new());
+    server.election.look(
+        candidacy(1, 5),
+        lost,
+        &mut ElectionCtx::without_trailer(NOW, &mut Vec::new()),
+    );
     server.hears(3, told(Looking, 3, 6, 2, 1));
     assert_eq!(server.on_time(NOW), None);
     server.hears(1, told(Looking, 3, 6, 2, 1));
@@ -283,9 +307,11 @@ fn lost_leaders_vote_is_not_awaited() {
 fn missing_voter_is_awaited_unless_it_is_the_lost_leader() {
     let mut server = Server::looking(2, candidacy(1, 5));
     let lost = Some(ServerId(1));
-    server
-        .election
-        .look(NOW, candidacy(1, 5), lost, &mut Vec::new());
+    server.election.look(
+        candidacy(1, 5),
+        lost,
+        &mut ElectionCtx::without_trailer(NOW, &mut Vec::new()),
+    );
     server.hears(1, told(Looking, 2, 5, 2, 1));
     assert_eq!(server.on_time(NOW), None);
     assert_eq!(server.on_time(NOW + WAIT), decided(Status::Leading));
@@ -326,9 +352,16 @@ fn sole_voter_elects_itself() {
     let alone: Membership = "server.7=a:1:2\nversion=0".parse().unwrap();
     let mut election = Election::new(settings(7), candidacy(1, 5), &alone, None);
     let mut out = Vec::new();
-    election.look(NOW, candidacy(1, 5), None, &mut out);
+    election.look(
+        candidacy(1, 5),
+        None,
+        &mut ElectionCtx::without_trailer(NOW, &mut out),
+    );
     assert!(out.is_empty());
-    assert_eq!(election.on_time(NOW, &mut out), decided(Status::Leading));
+    assert_eq!(
+        election.on_time(&mut ElectionCtx::without_trailer(NOW, &mut out)),
+        decided(Status::Leading)
+    );
 }
 
 #[test]
@@ -606,9 +639,11 @@ fn observers_propose_nobody_and_join() {
 fn observer_keeps_asking_while_looking_voters_name_the_lost_leader() {
     let mut server = Server::looking(4, candidacy(1, 5));
     let lost = Some(ServerId(3));
-    server
-        .election
-        .look(NOW, candidacy(1, 5), lost, &mut server.out);
+    server.election.look(
+        candidacy(1, 5),
+        lost,
+        &mut ElectionCtx::without_trailer(NOW, &mut server.out),
+    );
     let mut now = NOW;
     for _ in 0..10 {
         for voter in [1, 2] {
@@ -641,7 +676,11 @@ fn where_3_has_no_weight(id: i64) -> Server {
     let weighted = format!("{}\ngroup.1=1:2:3\nweight.3=0", three());
     let weighted: Membership = weighted.parse().unwrap();
     let mut election = Election::new(settings(id), candidacy(1, 5), &weighted, None);
-    election.look(NOW, candidacy(1, 5), None, &mut Vec::new());
+    election.look(
+        candidacy(1, 5),
+        None,
+        &mut ElectionCtx::without_trailer(NOW, &mut Vec::new()),
+    );
     Server {
         election,
         out: Vec::new(),
@@ -695,9 +734,17 @@ fn newer_config_is_returned_only_while_looking() {
         ..settings(2)
     };
     let mut election = Election::new(fixed, candidacy(1, 5), &three(), None);
-    election.look(NOW, candidacy(1, 5), None, &mut Vec::new());
+    election.look(
+        candidacy(1, 5),
+        None,
+        &mut ElectionCtx::without_trailer(NOW, &mut Vec::new()),
+    );
     assert_eq!(
-        election.on_notification(NOW, ServerId(3), &with_config.into(), &mut Vec::new()),
+        election.on_notification(
+            ServerId(3),
+            &with_config.into(),
+            &mut ElectionCtx::without_trailer(NOW, &mut Vec::new())
+        ),
         None
     );
 }

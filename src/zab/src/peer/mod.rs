@@ -27,7 +27,7 @@ pub use tree_check::TreeVerdict;
 use crate::ballot::Report;
 use crate::configs::Configs;
 use crate::disk::Disk;
-use crate::election::{Candidacy, Election, ElectionSettings, Outcome};
+use crate::election::{Candidacy, Election, ElectionCtx, ElectionSettings, Outcome};
 use crate::heartbeat::FailureDetector;
 use crate::leader::{Leader, Requester};
 use crate::learner::Learner;
@@ -161,14 +161,14 @@ impl Peer {
             max_notification: config.max_notification,
             finalize_wait: config.finalize_wait,
             reconfig_enabled: config.reconfig_enabled,
+            is_declared_new,
         };
-        let mut election = Election::new(
+        let election = Election::new(
             settings,
             candidacy(&disk),
             configs.committed(),
             configs.newer(),
         );
-        election.is_declared_new = is_declared_new;
 
         Peer {
             config,
@@ -341,8 +341,9 @@ impl Peer {
             Role::Leading(leader) => leader.tick(&mut ctx),
             Role::Learning(learner) => learner.tick(&mut ctx),
             Role::Looking => {
-                self.election.set_trailer(self.disk.summary());
-                let outcome = self.election.on_time(now, out);
+                let outcome = self
+                    .election
+                    .on_time(&mut election_ctx(now, &self.disk, out));
                 self.decide(now, outcome, out);
                 Ok(())
             }
@@ -353,7 +354,7 @@ impl Peer {
     fn persisted(&mut self, now: PeerTime, mark: Mark, out: &mut Vec<Output>) -> Result<(), End> {
         let history_before = self.disk.own_history();
         self.disk.persisted(mark);
-        self.spread_who_had_data(mark, history_before, out);
+        self.spread_who_had_data(now, mark, history_before, out);
         if let Mark::Snapshot(_) = mark {
             self.trees.tree_replaced();
         }
@@ -450,9 +451,9 @@ impl Peer {
         }
 
         self.hear_who_had_data(from, &said, out);
-        // A reply carries this server's latest member record.
-        self.election.set_trailer(self.disk.summary());
-        let mut outcome = self.election.on_notification(now, from, &said, out);
+
+        let ctx = &mut election_ctx(now, &self.disk, out);
+        let mut outcome = self.election.on_notification(from, &said, ctx);
 
         if let Some(Outcome::NewerConfig(config)) = outcome {
             let before = self.configs.committed().clone();
@@ -466,7 +467,8 @@ impl Peer {
 
             // The vote in this notification still counts. The sender would resend the vote only
             // after a backoff.
-            outcome = self.election.on_notification(now, from, &said, out);
+            let ctx = &mut election_ctx(now, &self.disk, out);
+            outcome = self.election.on_notification(from, &said, ctx);
         }
 
         self.decide(now, outcome, out);
@@ -487,15 +489,20 @@ impl Peer {
         assert!(self.disk.has_tree(), "an election without a tree");
         self.role = Role::Looking;
         let lost = self.lost.take();
-        self.election.set_trailer(self.disk.summary());
-        self.election.abstains = self.superseded_by.is_some();
-        self.election.look(now, candidacy(&self.disk), lost, out);
+
+        let own = Candidacy {
+            abstains: self.superseded_by.is_some(),
+            ..candidacy(&self.disk)
+        };
+        let ctx = &mut election_ctx(now, &self.disk, out);
+        self.election.look(own, lost, ctx);
     }
 
     fn decide(&mut self, now: PeerTime, outcome: Option<Outcome>, out: &mut Vec<Output>) {
         if let Some(Outcome::Decided(status)) = outcome {
             self.become_role(now, status, false, out);
-            self.election.announce_to_lost_voters(out);
+            let ctx = &mut election_ctx(now, &self.disk, out);
+            self.election.announce_to_lost_voters(ctx);
         }
     }
 
@@ -877,6 +884,15 @@ fn candidacy(disk: &Disk) -> Candidacy {
         standing: disk.standing(),
         zxid: disk.log().last(),
         current_epoch: disk.current_epoch(),
+        abstains: false,
+    }
+}
+
+fn election_ctx<'a>(now: PeerTime, disk: &Disk, out: &'a mut Vec<Output>) -> ElectionCtx<'a> {
+    ElectionCtx {
+        now,
+        own: Some(disk.summary()),
+        out,
     }
 }
 

@@ -23,9 +23,10 @@
 //! Examples: `transcripts/lost-volume.md`, `transcripts/stale-volume.md`.
 
 use base::ids::ServerId;
+use base::time::PeerTime;
 use proto::additions::trailer::MemberSummary;
 
-use super::{Peer, Role};
+use super::{Peer, Role, election_ctx};
 use crate::ballot::Report;
 use crate::own_record::OwnHistory;
 use crate::role::End;
@@ -121,6 +122,7 @@ impl Peer {
     /// otherwise. `history_before` applies to the time before the write.
     pub(super) fn spread_who_had_data(
         &mut self,
+        now: PeerTime,
         mark: Mark,
         history_before: OwnHistory,
         out: &mut Vec<Output>,
@@ -143,8 +145,8 @@ impl Peer {
             _ => return,
         }
 
-        self.election.set_trailer(self.disk.summary());
-        self.election.announce(out);
+        self.election
+            .announce(&mut election_ctx(now, &self.disk, out));
     }
 
     /// The voter whose data keeps this empty server from founding an ensemble.

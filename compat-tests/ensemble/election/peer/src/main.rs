@@ -12,7 +12,7 @@ use net::election::{ElectionNet, ElectionNetConfig};
 use proto::additions::standing::MemberStanding;
 use proto::membership::Membership;
 use zab::Output;
-use zab::election::{Candidacy, Election, ElectionSettings, Outcome};
+use zab::election::{Candidacy, Election, ElectionCtx, ElectionSettings, Outcome};
 
 fn main() {
     tracing_subscriber::fmt()
@@ -29,6 +29,7 @@ fn main() {
         standing: MemberStanding::Intact,
         zxid: Zxid(number(zxid)),
         current_epoch: Epoch(number(epoch)),
+        abstains: false,
     };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -44,6 +45,7 @@ async fn run(id: ServerId, committed: Membership, candidacy: Candidacy) {
         max_notification: millis(2000),
         finalize_wait: millis(200),
         reconfig_enabled: true,
+        is_declared_new: false,
     };
     let mut election = Election::new(settings, candidacy, &committed, None);
     let net = ElectionNetConfig {
@@ -65,7 +67,11 @@ async fn run(id: ServerId, committed: Membership, candidacy: Candidacy) {
     let (net, mut inbox) = ElectionNet::start(net).await.expect("the election port");
     let clock = Clock::start();
     let mut out = Vec::new();
-    election.look(clock.now(), candidacy, None, &mut out);
+    election.look(
+        candidacy,
+        None,
+        &mut ElectionCtx::without_trailer(clock.now(), &mut out),
+    );
     loop {
         for output in out.drain(..) {
             if let Output::Notify(to, notification) = output {
@@ -82,9 +88,12 @@ async fn run(id: ServerId, committed: Membership, candidacy: Candidacy) {
         let outcome = tokio::select! {
             (from, notification) = inbox.recv() => {
                 println!("heard {from} {:?} {}", notification.state, notification.leader);
-                election.on_notification(clock.now(), from, &notification.into(), &mut out)
+                let ctx = &mut ElectionCtx::without_trailer(clock.now(), &mut out);
+                election.on_notification(from, &notification.into(), ctx)
             }
-            () = silence => election.on_time(clock.now(), &mut out),
+            () = silence => {
+                election.on_time(&mut ElectionCtx::without_trailer(clock.now(), &mut out))
+            }
         };
         match outcome {
             Some(Outcome::Decided(status)) => println!("decided {status:?}"),
@@ -92,7 +101,11 @@ async fn run(id: ServerId, committed: Membership, candidacy: Candidacy) {
                 println!("newer configuration {:x}", config.version);
                 election.set_configs(&config, None);
                 net.reconfigure(&config, None);
-                election.look(clock.now(), candidacy, None, &mut out);
+                election.look(
+                    candidacy,
+                    None,
+                    &mut ElectionCtx::without_trailer(clock.now(), &mut out),
+                );
             }
             None => {}
         }
