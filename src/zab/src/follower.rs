@@ -72,7 +72,7 @@ impl Follower {
                     observers.proposed(&txn);
                 }
 
-                take(txn, self.epoch, ctx).map_err(End::Look)?;
+                take(txn, self.epoch, ctx)?;
                 self.unacked.push_back(zxid);
                 // A proposal that is already durable is acknowledged immediately.
                 self.persisted(link, ctx);
@@ -89,8 +89,8 @@ impl Follower {
             }
             PacketKind::COMMITANDACTIVATE => {
                 let zxid = packet.zxid;
-                let activated = packet.designated_leader();
-                let (designated, _) = activated.map_err(|error| End::Look(error.to_string()))?;
+
+                let (designated, _) = packet.designated_leader()?;
 
                 commit(zxid, ctx)?;
                 if let Some(observers) = observers {

@@ -34,6 +34,7 @@ use proto::additions::trailer::{GreetingTrailer, LeaderInfoTrailer, MemberSummar
 use proto::quorum::{PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
 use crate::Output;
+use crate::errors::{CloseReason, ForeignServer};
 use crate::recovery::recovered;
 use crate::role::Ctx;
 use crate::timeline::{Fork, Lineage};
@@ -48,12 +49,9 @@ pub enum Foreign {
 }
 
 impl Foreign {
-    /// Says why a link to `server` is closed, or why a role ends.
-    pub(super) fn describe(self, server: ServerId) -> String {
-        match self {
-            Foreign::Ensemble(id) => format!("server {server} belongs to another ensemble, {id}"),
-            Foreign::Branch(_) => format!("server {server} is on another branch of the history"),
-        }
+    /// The error for a link to `server`, which is foreign for this reason.
+    pub(super) fn of(self, server: ServerId) -> ForeignServer {
+        ForeignServer { server, why: self }
     }
 }
 
@@ -165,7 +163,7 @@ pub(super) fn check_greeting(
     server: ServerId,
     greeting: &QuorumPacket,
     ctx: &mut Ctx<'_>,
-) -> Result<(), String> {
+) -> Result<(), CloseReason> {
     let learner = greeting
         .trailer::<GreetingTrailer>()
         .map(|trailer| trailer.sender);
@@ -181,7 +179,7 @@ pub(super) fn check_greeting(
         ..LeaderInfoTrailer::default()
     };
     ctx.send(link, response.with_trailer(&trailer));
-    Err(other.describe(server))
+    Err(other.of(server).into())
 }
 
 /// Fails if a leader must not replace this learner's history, although the greeting was accepted.
@@ -193,14 +191,14 @@ pub(super) fn check_sync(
     learner: Option<&MemberSummary>,
     is_serving: bool,
     own: &MemberSummary,
-) -> Result<(), String> {
+) -> Result<(), CloseReason> {
     if let Some(other) = foreign(own, learner) {
-        return Err(other.describe(server));
+        return Err(other.of(server).into());
     }
 
     match learner.and_then(|trailer| trailer.record.identity) {
         Some(other) if !is_serving && contradicts(&own.record, other) => {
-            Err(Foreign::Ensemble(other.id).describe(server))
+            Err(Foreign::Ensemble(other.id).of(server).into())
         }
         _ => Ok(()),
     }

@@ -25,6 +25,7 @@ use proto::membership::Membership;
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
 use crate::disk::Disk;
+use crate::errors::CloseReason;
 use crate::role::{Ctx, simple};
 use crate::{Heartbeat, HistoryForm, LearnerStatus, Output, PeerConfig};
 
@@ -449,14 +450,14 @@ pub(super) fn links_where(links: &Links, holds: impl Fn(&LearnerLink) -> bool) -
     links.map(|(link, _)| *link).collect()
 }
 
-pub(super) fn check_versions(info: &LearnerInfo, ctx: &Ctx<'_>) -> Result<(), String> {
+pub(super) fn check_versions(info: &LearnerInfo, ctx: &Ctx<'_>) -> Result<(), CloseReason> {
     if info.protocol_version < PROTOCOL_VERSION {
-        return Err(format!("protocol {:#x} is too old", info.protocol_version));
+        return Err(CloseReason::OldProtocol(info.protocol_version));
     }
     // Without reconfiguration no member learns a version, so an emptied leader would refuse the
     // others for ever. This differs from Java, which always compares the versions.
     if ctx.config.reconfig_enabled && info.config_version > ctx.configs.committed().version {
-        return Err("its configuration is newer than this server's".to_owned());
+        return Err(CloseReason::NewerConfig);
     }
     Ok(())
 }

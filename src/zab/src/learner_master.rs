@@ -5,14 +5,11 @@ use base::ids::{LinkId, ServerId, Zxid};
 use base::time::PeerTime;
 use proto::quorum::{PacketKind, QuorumPacket};
 
+use crate::errors::CloseReason;
 use crate::learner_link::{IdConflict, Links, Phase, links_where, of_server, syncs_under_way};
 use crate::role::{Ctx, simple};
 use crate::sync_plan::SyncPlan;
 use crate::{LearnerStatus, Output};
-
-pub(super) type CloseReason = String;
-
-const REPLACED: &str = "replaced by a new connection";
 
 pub(super) trait LearnerMaster {
     fn links(&self) -> &Links;
@@ -52,7 +49,7 @@ pub(super) trait LearnerMaster {
         out.extend(self.links().keys().copied().map(Output::Close));
     }
 
-    fn disconnect(&mut self, link: LinkId, why: &str, ctx: &mut Ctx<'_>) {
+    fn disconnect(&mut self, link: LinkId, why: CloseReason, ctx: &mut Ctx<'_>) {
         if let Some(learner) = self.links().get(&link) {
             tracing::warn!("closing the connection to {learner}: {why}");
         }
@@ -62,7 +59,7 @@ pub(super) trait LearnerMaster {
 
     fn disconnect_silent(&mut self, ctx: &mut Ctx<'_>) {
         for link in links_where(self.links(), |one| one.is_silent(ctx.now, ctx.config)) {
-            self.disconnect(link, "read timed out", ctx);
+            self.disconnect(link, CloseReason::ReadTimeout, ctx);
         }
     }
 
@@ -83,7 +80,7 @@ pub(super) trait LearnerMaster {
                 learner.conflict_since = Some((ctx.now, greeting.clone()));
                 return false;
             }
-            self.disconnect(older, REPLACED, ctx);
+            self.disconnect(older, CloseReason::Replaced, ctx);
         }
 
         if let Some(learner) = self.links_mut().get_mut(&link) {
@@ -95,15 +92,14 @@ pub(super) trait LearnerMaster {
     /// Closes one of two links with the same server id.
     fn resolve_id_conflict(&mut self, conflict: &IdConflict, ctx: &mut Ctx<'_>) {
         if conflict.is_rejected {
-            let why = "another server with its id is running: two have the same myid";
-            return self.disconnect(conflict.link, why, ctx);
+            return self.disconnect(conflict.link, CloseReason::DuplicateServerId, ctx);
         }
 
         if let Some(older) = conflict.older {
-            self.disconnect(older, REPLACED, ctx);
+            self.disconnect(older, CloseReason::Replaced, ctx);
         }
         if let Err(why) = self.greeted(conflict.link, &conflict.greeting, ctx) {
-            self.disconnect(conflict.link, &why, ctx);
+            self.disconnect(conflict.link, why, ctx);
         }
     }
 
@@ -128,9 +124,11 @@ pub(super) trait LearnerMaster {
         let under_way = syncs_under_way(links, with_snapshot);
         let learner = links.get_mut(&link).expect("the plan is for this learner");
         if learner.is_observer && under_way >= max {
-            return Err(format!(
-                "{under_way} learners are receiving {name}, the limit is {max}; the observer must retry"
-            ));
+            return Err(CloseReason::Throttled {
+                under_way,
+                name,
+                max,
+            });
         }
 
         let line = format!("{learner} joins, and {}", plan.told(end));

@@ -6,6 +6,7 @@ use proto::membership::Membership;
 use proto::quorum::QuorumPacket;
 
 use super::Txn;
+use super::errors::{Cause, HistoryError};
 use super::role::{Ctx, End};
 
 pub(super) fn txn_of(packet: &QuorumPacket) -> Result<Txn, End> {
@@ -14,19 +15,19 @@ pub(super) fn txn_of(packet: &QuorumPacket) -> Result<Txn, End> {
             zxid: packet.zxid,
             bytes: bytes.clone(),
         }),
-        None => End::look(format!("{} without a transaction", packet.kind)),
+        None => End::look(Cause::MissingTransaction(packet.kind)),
     }
 }
 
 /// Appends a transaction that continues the log. Duplicates are ignored: they may follow a fuzzy
 /// snapshot, or the leader may have lost track of what it sent to this learner.
-pub(super) fn take(txn: Txn, epoch: Epoch, ctx: &mut Ctx<'_>) -> Result<(), String> {
+pub(super) fn take(txn: Txn, epoch: Epoch, ctx: &mut Ctx<'_>) -> Result<(), HistoryError> {
     let log = ctx.disk.log();
     let last = log.last();
     let next = txn.zxid;
     if next.epoch() > epoch {
         // Logging the transaction would wrongly prove that its epoch was entered.
-        return Err(format!("a proposal {next} in epoch {epoch}"));
+        return Err(HistoryError::LaterEpoch { next, epoch });
     }
 
     if log.continues_with(next) {
@@ -38,9 +39,7 @@ pub(super) fn take(txn: Txn, epoch: Epoch, ctx: &mut Ctx<'_>) -> Result<(), Stri
     if is_duplicate {
         Ok(())
     } else {
-        Err(format!(
-            "proposal {next} does not continue a log that ends at {last}"
-        ))
+        Err(HistoryError::Gap { next, last })
     }
 }
 
@@ -49,19 +48,19 @@ pub(super) fn next_committed(
     committed: Zxid,
     zxid: Zxid,
     ctx: &Ctx<'_>,
-) -> Result<Option<Zxid>, String> {
+) -> Result<Option<Zxid>, HistoryError> {
     if zxid <= committed {
         return Ok(None);
     }
     if ctx.disk.log().successor(committed) == Some(zxid) {
         Ok(Some(zxid))
     } else {
-        Err(format!("COMMIT {zxid} does not follow {committed}"))
+        Err(HistoryError::CommitOutOfOrder { zxid, committed })
     }
 }
 
 pub(super) fn commit(zxid: Zxid, ctx: &mut Ctx<'_>) -> Result<(), End> {
-    let horizon = next_committed(ctx.disk.committed(), zxid, ctx).map_err(End::Look)?;
+    let horizon = next_committed(ctx.disk.committed(), zxid, ctx)?;
     if let Some(committed) = horizon {
         ctx.disk.commit(committed, ctx.out);
     }
@@ -77,7 +76,7 @@ pub(super) fn activate(
     ctx: &mut Ctx<'_>,
 ) -> Result<(), End> {
     let Some(config) = config else {
-        return End::look("a configuration was activated that was not proposed here");
+        return End::look(Cause::ConfigNotProposed);
     };
     if !ctx.config.reconfig_enabled {
         return Ok(());

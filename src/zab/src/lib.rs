@@ -20,6 +20,7 @@ pub mod ballot;
 mod configs;
 mod disk;
 pub mod election;
+mod errors;
 mod fencing;
 mod follower;
 mod heartbeat;
@@ -49,6 +50,7 @@ use std::time::Duration;
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use base::time::{AsMillis, millis};
+pub use errors::EpochNotAccepted;
 pub use heartbeat::Heartbeat;
 use identity::Foreign;
 pub use leader::FORGOTTEN_EPOCHS_MAX;
@@ -329,7 +331,7 @@ pub enum Output {
     ReceiveSnapshot(LinkId),
     Close(LinkId),
     /// Stop the server, because continuing is unsafe.
-    Stop(String),
+    Stop(EpochNotAccepted),
 }
 
 // Each write makes several outputs. Moving a larger one is a call of `memmove`.

@@ -34,9 +34,7 @@ impl Observer {
         match packet.kind {
             PacketKind::INFORM => inform(txn_of(&packet)?, self.epoch, ctx)?,
             PacketKind::INFORMANDACTIVATE => {
-                let activated = packet.designated_leader();
-                let (designated, bytes) =
-                    activated.map_err(|error| End::Look(error.to_string()))?;
+                let (designated, bytes) = packet.designated_leader()?;
 
                 let zxid = packet.zxid;
                 let txn = Txn { zxid, bytes };
@@ -52,6 +50,6 @@ impl Observer {
 
 fn inform(txn: Txn, epoch: Epoch, ctx: &mut Ctx<'_>) -> Result<(), End> {
     let zxid = txn.zxid;
-    take(txn, epoch, ctx).map_err(End::Look)?;
+    take(txn, epoch, ctx)?;
     commit(zxid, ctx)
 }

@@ -15,10 +15,11 @@ use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use base::time::PeerTime;
 use proto::quorum::{LearnerInfo, PacketKind, QuorumPacket};
 
+use crate::errors::CloseReason;
 use crate::learner_link::{
     LearnerLink, Links, Phase, check_versions, decided_id_conflicts, links_where,
 };
-use crate::learner_master::{CloseReason, LearnerMaster};
+use crate::learner_master::LearnerMaster;
 use crate::proposals::Proposals;
 use crate::role::{Ctx, simple};
 use crate::{HistoryForm, LearnerStatus, Output, Txn, identity};
@@ -104,7 +105,7 @@ impl ObserverMaster {
             observer.is_pinged() && (is_in_log_alone || !observer.is_live())
         };
         for link in links_where(&self.links, misses) {
-            self.disconnect(link, "the configuration changed while it joined", ctx);
+            self.disconnect(link, CloseReason::ConfigChanged, ctx);
         }
     }
 
@@ -174,9 +175,7 @@ impl ObserverMaster {
                     }
                     Ok(())
                 }
-                PacketKind::ACK if packet.zxid.counter() != 0 => {
-                    Err("unexpected ACK from an observer".to_owned())
-                }
+                PacketKind::ACK if packet.zxid.counter() != 0 => Err(CloseReason::AckFromObserver),
                 _ => Ok(()),
             },
             // Of these phases only Receiving occurs here, because observers need not wait for a
@@ -185,7 +184,7 @@ impl ObserverMaster {
         };
 
         if let Err(why) = result {
-            self.disconnect(link, &why, ctx);
+            self.disconnect(link, why, ctx);
         }
     }
 
@@ -197,7 +196,10 @@ impl ObserverMaster {
         ctx: &mut Ctx<'_>,
     ) -> Result<(), CloseReason> {
         if packet.kind != PacketKind::ACKEPOCH {
-            return Err(format!("{} instead of ACKEPOCH", packet.kind));
+            return Err(CloseReason::UnexpectedPacket {
+                kind: packet.kind,
+                expected: "ACKEPOCH",
+            });
         }
 
         let zxid = packet.zxid;
@@ -217,7 +219,10 @@ impl ObserverMaster {
         ctx: &mut Ctx<'_>,
     ) -> Result<(), CloseReason> {
         if packet.kind != PacketKind::ACK || packet.zxid != Zxid::new(self.epoch, 0) {
-            return Err(format!("{} instead of the ACK of NEWLEADER", packet.kind));
+            return Err(CloseReason::UnexpectedPacket {
+                kind: packet.kind,
+                expected: "the ACK of NEWLEADER",
+            });
         }
 
         if let Some(observer) = self.links.get_mut(&link) {
@@ -303,10 +308,10 @@ impl LearnerMaster for ObserverMaster {
         ctx: &mut Ctx<'_>,
     ) -> Result<(), CloseReason> {
         if packet.kind != PacketKind::OBSERVERINFO {
-            return Err(format!("{}: only observers are served here", packet.kind));
+            return Err(CloseReason::NoObserver(packet.kind));
         }
 
-        let info = LearnerInfo::decode(packet).map_err(|error| error.to_string())?;
+        let info = LearnerInfo::decode(packet)?;
         let server = match info {
             Some(info) => {
                 check_versions(&info, ctx)?;

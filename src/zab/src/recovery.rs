@@ -17,6 +17,7 @@ use proto::additions::identity::{EnsembleId, Identity, MemberRecord};
 use proto::additions::standing::{Loss, MemberStanding};
 
 use crate::disk::Disk;
+use crate::errors::Cause;
 use crate::role::End;
 
 /// The record of the member whose history the new ensemble starts with. `predecessor` is used if
@@ -93,10 +94,7 @@ pub(super) fn yield_to(recovered: Identity, unused_at: Zxid, disk: &mut Disk) ->
     }
 
     disk.assume_data_lost(without_history(recovered));
-    End::look(format!(
-        "ensemble {} replaces this one, in which no client has changed a znode",
-        recovered.id
-    ))
+    End::look(Cause::EnsembleReplaced(recovered.id))
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use proto::txn::{SetDataTxn, TxnHeader};
 
 use crate::configs::Configs;
 use crate::disk::Disk;
+use crate::errors::Cause;
 use crate::heartbeat::FailureDetector;
 use crate::learner_link::LearnerLink;
 use crate::sync_plan::{SyncPlan, fork_point, plan_sync};
@@ -97,19 +98,19 @@ impl Ctx<'_> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum End {
     /// Start an election.
-    Look(String),
+    Look(Cause),
     /// The same, because other members are silent or have closed their links.
-    NoContact(String),
+    NoContact(Cause),
     /// Start an election after a pause. Without the pause the same unsuitable leader would be found
     /// again.
-    LookLater(String),
+    LookLater(Cause),
     /// Leave the election to the other servers, which form a quorum.
-    StepDown(&'static str),
+    StepDown(Cause),
     /// Start an election. The next leader's epoch has to be above this one, which a voter has
     /// accepted.
     Outdated(Epoch),
     /// Rejoin the same leader to get a snapshot.
-    Resync(String),
+    Resync(Cause),
     /// Switch to the leader that a reconfiguration designated, without an election.
     Designated(ServerId),
     /// The same for the successor of a planned hand-over.
@@ -126,14 +127,21 @@ pub enum RoleEnd {
     Successor(ServerId),
 }
 
+/// A role ends in an election after any error that has no better remedy.
+impl<E: Into<Cause>> From<E> for End {
+    fn from(error: E) -> End {
+        End::Look(error.into())
+    }
+}
+
 impl End {
     pub(super) fn summary(&self, has_timed_out: bool) -> RoleEnd {
         match self {
-            End::Look(why) | End::LookLater(why) => RoleEnd::Failure(why.clone()),
+            End::Look(why) | End::LookLater(why) => RoleEnd::Failure(why.to_string()),
             End::Resync(why) => RoleEnd::Failure(format!("a snapshot is needed: {why}")),
-            End::NoContact(why) => RoleEnd::NoContact(why.clone()),
-            End::StepDown(why) if has_timed_out => RoleEnd::NoContact((*why).to_owned()),
-            End::StepDown(why) => RoleEnd::Failure((*why).to_owned()),
+            End::NoContact(why) => RoleEnd::NoContact(why.to_string()),
+            End::StepDown(why) if has_timed_out => RoleEnd::NoContact(why.to_string()),
+            End::StepDown(why) => RoleEnd::Failure(why.to_string()),
             End::Outdated(epoch) => {
                 RoleEnd::Failure(format!("epoch {epoch} was accepted elsewhere"))
             }
@@ -141,17 +149,18 @@ impl End {
         }
     }
 
-    pub(super) fn look<T>(reason: impl Into<String>) -> Result<T, End> {
-        Err(End::Look(reason.into()))
+    pub(super) fn look<T>(cause: Cause) -> Result<T, End> {
+        Err(End::Look(cause))
     }
 
-    pub(super) fn no_contact<T>(reason: impl Into<String>) -> Result<T, End> {
-        Err(End::NoContact(reason.into()))
+    pub(super) fn no_contact<T>(cause: Cause) -> Result<T, End> {
+        Err(End::NoContact(cause))
     }
 }
 
-pub(super) fn packet_out_of_place<T>(packet: &QuorumPacket, doing: &str) -> Result<T, End> {
-    End::look(format!("{} while {doing}", packet.kind))
+pub(super) fn packet_out_of_place<T>(packet: &QuorumPacket, doing: &'static str) -> Result<T, End> {
+    let kind = packet.kind;
+    End::look(Cause::UnexpectedPacket { kind, doing })
 }
 
 pub(super) fn simple(kind: PacketKind, zxid: Zxid) -> QuorumPacket {
@@ -198,7 +207,7 @@ pub(super) fn handle_control_packet(
                 .emit_after(after, Output::Forwarded(link, packet), ctx.out);
         }
         PacketKind::NEWLEADER | PacketKind::UPTODATE => {
-            return End::look(format!("{} while serving", packet.kind));
+            return packet_out_of_place(&packet, "serving");
         }
         _ => {}
     }

@@ -15,6 +15,7 @@ use base::time::{PeerTime, millis};
 use proto::additions::lease::Lease;
 
 use super::{Heartbeat, Suspicion};
+use crate::errors::Cause;
 use crate::role::{Ctx, End};
 use crate::{Output, pop_if};
 
@@ -135,10 +136,7 @@ impl Monitor {
                 silence,
             });
             ctx.detector.role_timed_out = true;
-            return End::no_contact(format!(
-                "nothing heard from the leader for {} ms (election.failureTimeoutMs)",
-                silence.as_millis()
-            ));
+            return End::no_contact(Cause::HeartbeatTimeout(silence));
         }
 
         // A large packet may delay the pings. The leader still needs the sessions, and a sign of

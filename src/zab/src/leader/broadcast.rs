@@ -11,8 +11,9 @@ use base::ids::{LinkId, ServerId, Zxid};
 use proto::quorum::PacketKind;
 
 use super::{Leader, Phase};
+use crate::errors::{Cause, CloseReason};
 use crate::learner_link::{LearnerLink, Phase as LinkPhase, links_where};
-use crate::learner_master::CloseReason;
+
 use crate::role::{Ctx, End, simple, with_txn};
 use crate::{Output, Txn};
 
@@ -46,7 +47,7 @@ impl Leader {
         }
 
         if is_used_up {
-            End::look("the epoch's zxid counter is exhausted")
+            End::look(Cause::CounterExhausted)
         } else {
             Ok(())
         }
@@ -64,7 +65,7 @@ impl Leader {
             return Ok(());
         }
         if zxid > self.proposals.last() {
-            return Err(format!("it acknowledged {zxid}, which was not proposed"));
+            return Err(CloseReason::AckNotProposed(zxid));
         }
 
         let Some(learner) = self.links.get_mut(&link) else {
@@ -77,7 +78,7 @@ impl Leader {
         if zxid > *acked {
             // What earlier epochs have left in the log is covered by the ACK of NEWLEADER.
             if zxid.epoch() != self.epoch {
-                return Err(format!("it acknowledged {zxid}, which was not proposed"));
+                return Err(CloseReason::AckNotProposed(zxid));
             }
 
             *acked = zxid;

@@ -24,6 +24,7 @@ use proto::additions::hand_over::{HandOverMessage, Refusal};
 
 use super::Leader;
 use crate::configs::Configs;
+use crate::errors::Cause;
 use crate::learner_link::{LearnerLink, links_where, of_server};
 use crate::learner_master::LearnerMaster;
 use crate::role::{Ctx, End};
@@ -150,14 +151,14 @@ impl Leader {
     }
 
     /// Without a hand-over the role ends soon anyway, and an election follows.
-    pub(crate) fn hand_over_if_possible(&mut self, cause: &str, ctx: &mut Ctx<'_>) {
+    pub(crate) fn hand_over_if_possible(&mut self, cause: Cause, ctx: &mut Ctx<'_>) {
         if self.begin_hand_over(None, None, ctx).is_ok() {
             tracing::info!("handing leadership over: {cause}");
         }
     }
 
     /// For a server that can go on leading, but cannot take part in the next epoch.
-    pub(crate) fn hand_over_to_quorum(&mut self, cause: &str, ctx: &mut Ctx<'_>) {
+    pub(crate) fn hand_over_to_quorum(&mut self, cause: Cause, ctx: &mut Ctx<'_>) {
         self.hand_over_if_possible(cause, ctx);
         if let Some(hand_over) = &mut self.hand_over {
             hand_over.needs_quorum = true;
@@ -171,7 +172,7 @@ impl Leader {
         let is_near_end =
             last.epoch() == self.epoch && last.counter() >= end - end / COUNTER_RESERVE_DIVISOR;
         if is_near_end && ctx.config.heartbeat.is_some() {
-            self.hand_over_if_possible("the epoch's zxid counter is nearly exhausted", ctx);
+            self.hand_over_if_possible(Cause::CounterNearlyExhausted, ctx);
         }
     }
 
@@ -325,7 +326,7 @@ impl Leader {
             } => match (self.is_drained(successor, prepared, ctx), successor) {
                 (Err(why), _) => Err(why),
                 (Ok(true), Some(successor)) => Ok(Some(self.announce(successor, ctx))),
-                (Ok(true), None) => return Err(End::StepDown("a hand-over was requested")),
+                (Ok(true), None) => return Err(End::StepDown(Cause::HandOverRequested)),
                 (Ok(false), _) if is_late => Err(Refusal::NOT_DRAINED),
                 (Ok(false), _) => Ok(None),
             },

@@ -9,10 +9,11 @@ use proto::quorum::{LearnerInfo, PacketKind, QuorumPacket};
 
 use super::{Leader, Phase};
 use crate::election::Counting;
+use crate::errors::CloseReason;
 use crate::learner_link::{
     Links, Phase as LinkPhase, check_versions, decided_id_conflicts, of_server,
 };
-use crate::learner_master::{CloseReason, LearnerMaster};
+use crate::learner_master::LearnerMaster;
 use crate::role::{Ctx, End, with_txn};
 use crate::{HistoryForm, LearnerStatus, identity, vote};
 
@@ -49,11 +50,16 @@ impl LearnerMaster for Leader {
         let is_observer = match packet.kind {
             PacketKind::FOLLOWERINFO => false,
             PacketKind::OBSERVERINFO => true,
-            kind => return Err(format!("{kind} instead of FOLLOWERINFO or OBSERVERINFO")),
+            kind => {
+                return Err(CloseReason::UnexpectedPacket {
+                    kind,
+                    expected: "FOLLOWERINFO or OBSERVERINFO",
+                });
+            }
         };
-        let info = LearnerInfo::decode(packet).map_err(|error| error.to_string())?;
+        let info = LearnerInfo::decode(packet)?;
         let server = match &info {
-            Some(info) if info.serverid == self.id => return Err("it has our myid".to_owned()),
+            Some(info) if info.serverid == self.id => return Err(CloseReason::OwnServerId),
             Some(info) => info.serverid,
             None => {
                 self.anonymous -= 1;
@@ -64,7 +70,7 @@ impl LearnerMaster for Leader {
         identity::check_greeting(link, server, packet, ctx)?;
         let accepted = packet.zxid.epoch();
         if accepted.0 >= i64::from(i32::MAX) {
-            return Err("its acceptedEpoch is already at the maximum".to_owned());
+            return Err(CloseReason::EpochAtMaximum);
         }
         if let Some(info) = &info {
             check_versions(info, ctx)?;
@@ -172,9 +178,12 @@ impl Leader {
         ctx: &mut Ctx<'_>,
     ) -> Result<(), CloseReason> {
         if packet.kind != PacketKind::ACKEPOCH {
-            return Err(format!("{} instead of ACKEPOCH", packet.kind));
+            return Err(CloseReason::UnexpectedPacket {
+                kind: packet.kind,
+                expected: "ACKEPOCH",
+            });
         }
-        let current = packet.number().map_err(|error| error.to_string())?;
+        let current = packet.number()?;
         let zxid = packet.zxid;
 
         let Some(learner) = self.links.get_mut(&link) else {
@@ -198,9 +207,7 @@ impl Leader {
                 if could_lead {
                     self.newer_history_at.get_or_insert(ctx.now);
                 }
-                return Err(format!(
-                    "its history, {current} {zxid}, is more recent than the leader's"
-                ));
+                return Err(CloseReason::NewerHistory { current, zxid });
             }
 
             // A learner that reports no history may have had a committed write that this leader
@@ -317,7 +324,10 @@ impl Leader {
         };
 
         if packet.kind != PacketKind::ACK {
-            return Err(format!("{} instead of the ACK of NEWLEADER", packet.kind));
+            return Err(CloseReason::UnexpectedPacket {
+                kind: packet.kind,
+                expected: "the ACK of NEWLEADER",
+            });
         }
         if zxid != Zxid::new(self.epoch, 0) {
             // Learners before 3.8.5 and 3.9.2 also acknowledge what was sent before NEWLEADER, and
@@ -325,7 +335,7 @@ impl Leader {
             return if zxid <= position {
                 Ok(())
             } else {
-                Err(format!("it acknowledged {zxid}, which was not sent to it"))
+                Err(CloseReason::AckNotSent(zxid))
             };
         }
 

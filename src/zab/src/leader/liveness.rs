@@ -8,6 +8,7 @@ use base::ids::{LinkId, ServerId, Zxid};
 use base::time::{PeerTime, millis};
 
 use super::{Leader, Phase};
+use crate::errors::{Cause, CloseReason};
 use crate::heartbeat::Heartbeat;
 use crate::learner_link::{LearnerLink, Phase as LinkPhase, links_where, of_server};
 use crate::learner_master::LearnerMaster;
@@ -91,7 +92,7 @@ impl Leader {
         if is_quorum_connected {
             self.silent_at = Some(ctx.now);
         } else if self.silent_at.is_some_and(is_recent) {
-            return End::no_contact("too few followers are left");
+            return End::no_contact(Cause::FollowersLeft);
         }
 
         // Heartbeats are counted instead of time, so that a pause of this process counts as one
@@ -104,9 +105,9 @@ impl Leader {
         if is_quorum_connected {
             ctx.detector.role_timed_out = true;
             // The followers may hear this server, and would vote for it again.
-            Err(End::StepDown("too few followers respond"))
+            Err(End::StepDown(Cause::FollowersSilent))
         } else {
-            End::no_contact("too few followers are left")
+            End::no_contact(Cause::FollowersLeft)
         }
     }
 
@@ -155,7 +156,7 @@ impl Leader {
             _ => false,
         };
         for link in links_where(&self.links, is_overdue) {
-            self.disconnect(link, "timed out waiting for an ACK", ctx);
+            self.disconnect(link, CloseReason::AckTimeout, ctx);
         }
     }
 
@@ -185,7 +186,7 @@ impl Leader {
         let have_quorum = ctx.configs.met(is_alive);
 
         match self.successor {
-            None if !have_quorum => End::no_contact("too few followers are left"),
+            None if !have_quorum => End::no_contact(Cause::FollowersLeft),
             // Followers normally disconnect by themselves. Any that remain find the new leader
             // through an election.
             Some(designated) if !have_quorum || ctx.now >= self.since + ctx.config.sync_limit => {

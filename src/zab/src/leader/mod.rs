@@ -42,6 +42,7 @@ use reconfig::Overlap;
 use syncs::Syncs;
 
 use crate::election::Counting;
+use crate::errors::{Cause, CloseReason};
 use crate::learner_link::{LearnerLink, Links, Phase as LinkPhase, links_where};
 use crate::learner_master::LearnerMaster;
 use crate::proposals::Proposals;
@@ -259,10 +260,9 @@ impl Leader {
                 result
             }
             LinkPhase::Promising => self.promised(link, &packet, ctx),
-            LinkPhase::Greeted | LinkPhase::Promised(_) | LinkPhase::Receiving => Err(format!(
-                "unexpected {} before the leader's reply",
-                packet.kind
-            )),
+            LinkPhase::Greeted | LinkPhase::Promised(_) | LinkPhase::Receiving => {
+                Err(CloseReason::PacketBeforeReply(packet.kind))
+            }
             LinkPhase::Syncing { .. } => self.syncing(link, &packet, ctx),
             // Further ACKs are for the history, which the ACK of NEWLEADER covers.
             LinkPhase::Synced { .. } => Ok(()),
@@ -288,7 +288,7 @@ impl Leader {
         };
 
         if let Err(why) = result {
-            self.disconnect(link, &why, ctx);
+            self.disconnect(link, why, ctx);
         }
         self.advance(ctx);
         Ok(())
@@ -309,9 +309,7 @@ impl Leader {
         if self.phase == Phase::CollectingEpochs
             && ctx.config.epoch_wait_max.is_some_and(is_too_long)
         {
-            End::look(format!(
-                "server {voter} voted for this server but is looking for a leader again, and no quorum has joined"
-            ))
+            End::look(Cause::VoterLooksAgain(voter))
         } else {
             Ok(())
         }
@@ -406,7 +404,7 @@ impl Leader {
             });
         for (link, zxid) in Vec::from_iter(promised) {
             if let Err(why) = self.begin_sync(link, zxid, ctx) {
-                self.disconnect(link, &why, ctx);
+                self.disconnect(link, why, ctx);
             }
         }
     }
@@ -452,7 +450,7 @@ impl Leader {
     pub(super) fn tick(&mut self, ctx: &mut Ctx<'_>) -> Result<(), End> {
         let gives_up_at = self.gives_up_at(ctx.config);
         if gives_up_at.is_some_and(|at| at <= ctx.now) {
-            return End::look("too few servers have joined in time");
+            return End::look(Cause::QuorumLate);
         }
 
         self.heartbeat(ctx)?;

@@ -15,6 +15,7 @@ use proto::quorum::{PacketKind, QuorumPacket};
 
 use super::Leader;
 use crate::configs::stays;
+use crate::errors::{Cause, CloseReason};
 use crate::learner_link::{LearnerLink, links_where};
 use crate::learner_master::LearnerMaster;
 use crate::quorum::Quorum;
@@ -86,7 +87,7 @@ impl Leader {
         let half_way = |learner: &LearnerLink| learner.is_pinged() && !learner.is_live();
         for link in links_where(&self.links, half_way) {
             // This learner got the old configuration in NEWLEADER.
-            self.disconnect(link, "the configuration changed while it joined", ctx);
+            self.disconnect(link, CloseReason::ConfigChanged, ctx);
         }
 
         for (link, learner) in &self.links {
@@ -154,7 +155,7 @@ impl Leader {
     pub(super) fn check_overlap(&self, ctx: &Ctx<'_>) -> Result<(), End> {
         let is_late = |overlap: &Overlap| ctx.now > overlap.since + ctx.config.sync_limit;
         if self.successor.is_none() && self.overlap.as_ref().is_some_and(is_late) {
-            End::look("no quorum has acknowledged the proposals made during the reconfiguration")
+            End::look(Cause::OverlapNotAcknowledged)
         } else {
             Ok(())
         }

@@ -11,6 +11,7 @@ use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
 use super::syncing::Sync;
 use super::{Learner, Phase};
+use crate::errors::Cause;
 use crate::role::{Ctx, End, packet_out_of_place};
 use crate::{Output, Write, identity};
 
@@ -64,7 +65,7 @@ impl Learner {
         let leader = trailer.as_ref().map(|trailer| &trailer.sender);
         if let Some(other) = identity::foreign(&ctx.disk.summary(), leader) {
             ctx.out.push(Output::Foreign(self.leader, other));
-            return Err(End::LookLater(other.describe(self.leader)));
+            return Err(End::LookLater(Cause::Foreign(other.of(self.leader))));
         }
         self.is_upstream_ferrokeeper = trailer.is_some();
         self.next_timeline = trailer.unwrap_or_default().next_timeline;
@@ -72,10 +73,7 @@ impl Learner {
         let epoch = packet.zxid.epoch();
         let accepted = ctx.disk.accepted_epoch();
         if epoch < accepted {
-            return Err(End::LookLater(format!(
-                "the leader proposes epoch {}, but acceptedEpoch is {}",
-                epoch, accepted
-            )));
+            return Err(End::LookLater(Cause::OldEpoch { epoch, accepted }));
         }
         if epoch > accepted {
             self.phase = Phase::Promising(epoch);
@@ -148,7 +146,7 @@ pub(super) fn begin_sync(
 
     match packet.kind {
         PacketKind::SNAP if zxid < Zxid::ZERO || zxid.epoch() > epoch => {
-            return End::look(format!("invalid SNAP zxid {zxid} in epoch {epoch}"));
+            return End::look(Cause::InvalidSnapshotZxid { zxid, epoch });
         }
         PacketKind::SNAP => {
             ctx.disk.receive_snapshot(link, ctx.out);
@@ -157,36 +155,32 @@ pub(super) fn begin_sync(
         // The leader was not told where this log ends, so its DIFF or TRUNC cannot be based on this
         // log.
         PacketKind::DIFF | PacketKind::TRUNC if wants_snapshot => {
-            return End::look("the leader did not send the requested snapshot");
+            return End::look(Cause::SnapshotNotSent);
         }
         // The leader may have other transactions under the zxids of a backup. In this case and the
         // next, the ACKEPOCH did not request a snapshot, because it would then not have counted
         // towards a new leader's quorum.
         PacketKind::DIFF | PacketKind::TRUNC if ctx.disk.is_from_backup(last) => {
-            let why = "the data is from a backup, and needs a snapshot";
-            return Err(End::Resync(why.to_owned()));
+            return Err(End::Resync(Cause::DataFromBackup));
         }
         // The leader's snapshot may fit where more log does not. A server that is up to date has
         // nothing to append.
         PacketKind::DIFF | PacketKind::TRUNC if ctx.disk.is_outgrown() && zxid != last => {
-            let why = "the disk has no space for more of the log";
-            return Err(End::Resync(why.to_owned()));
+            return Err(End::Resync(Cause::LogOutOfSpace));
         }
         PacketKind::DIFF => {}
         PacketKind::TRUNC if zxid == last => {}
         // A Java server before 3.9.4 records zxid 0 for everything that it received as an observer,
         // and may send that zxid by mistake.
         PacketKind::TRUNC if zxid == Zxid::ZERO => {
-            return Err(End::Resync("TRUNC would discard the whole log".to_owned()));
+            return Err(End::Resync(Cause::TruncToZero));
         }
         // The tree cannot undo a transaction, so only entries that were not applied may be cut.
         PacketKind::TRUNC if zxid >= ctx.disk.committed() && ctx.disk.log().contains(zxid) => {
             ctx.disk.write(Write::Truncate(zxid), ctx.out);
         }
         PacketKind::TRUNC => {
-            return Err(End::Resync(format!(
-                "the log cannot be truncated to {zxid}"
-            )));
+            return Err(End::Resync(Cause::CannotTruncate(zxid)));
         }
         _ => return packet_out_of_place(packet, "waiting for DIFF, TRUNC or SNAP"),
     }

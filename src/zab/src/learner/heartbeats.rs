@@ -10,6 +10,7 @@ use proto::quorum::{PacketKind, QuorumPacket};
 
 use super::{Learner, Phase};
 use crate::PeerConfig;
+use crate::errors::Cause;
 use crate::heartbeat::Monitor;
 use crate::role::{Ctx, End};
 
@@ -98,9 +99,7 @@ impl Learner {
 
         match (self.serving(), self.link, &mut self.monitor) {
             (Some(epoch), Some(link), Some(monitor)) => monitor.tick(link, self.leader, epoch, ctx),
-            _ => {
-                End::no_contact("nothing heard from the leader, and another voter has left it too")
-            }
+            _ => End::no_contact(Cause::LeaderSilentForOthersToo),
         }
     }
 }

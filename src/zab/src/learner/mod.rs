@@ -33,6 +33,7 @@ use proto::quorum::{PacketKind, QuorumPacket};
 use syncing::{Comparison, Sync};
 
 use crate::disk::Disk;
+use crate::errors::Cause;
 use crate::follower::Follower;
 use crate::heartbeat::Monitor;
 use crate::learner_master::LearnerMaster;
@@ -203,7 +204,7 @@ impl Learner {
 
     pub(super) fn tick(&mut self, ctx: &mut Ctx<'_>) -> Result<(), End> {
         match self.silent_at(ctx.config) {
-            Some(at) if at <= ctx.now => return End::no_contact("nothing heard from the leader"),
+            Some(at) if at <= ctx.now => return End::no_contact(Cause::LeaderSilent),
             _ => {}
         }
 
@@ -217,7 +218,7 @@ impl Learner {
 
     pub(super) fn unreachable(&mut self, to: ServerId) -> Result<(), End> {
         if to == self.leader && self.link.is_none() {
-            End::look(format!("server {to}, the leader, cannot be reached"))
+            End::look(Cause::LeaderUnreachable(to))
         } else {
             Ok(())
         }
@@ -236,7 +237,7 @@ impl Learner {
         if self.schedule_redial(ctx) {
             return Ok(());
         }
-        End::no_contact("the connection to the leader is lost")
+        End::no_contact(Cause::LeaderLinkLost)
     }
 
     /// Closes the links to the leader and to observers.
@@ -336,7 +337,7 @@ impl Learner {
                 // Report the current epoch, not the newly accepted one: it identifies the history
                 // that the log belongs to.
                 let Ok(current) = i32::try_from(ctx.disk.current_epoch().0) else {
-                    return End::look("the epoch does not fit the protocol");
+                    return End::look(Cause::EpochTooLarge);
                 };
                 self.ack_epoch(link, epoch, current, ctx);
             }

@@ -13,6 +13,7 @@ use proto::quorum::{PacketKind, QuorumPacket};
 
 use super::{Broadcast, Learner, Phase};
 use crate::configs::stays;
+use crate::errors::{Cause, HistoryError};
 use crate::follower::Follower;
 use crate::learning::{next_committed, take, txn_of};
 use crate::observer::Observer;
@@ -154,7 +155,7 @@ impl Learner {
                 take(txn, sync.epoch, ctx).and_then(|()| sync.commit(packet.zxid, ctx))
             }
             PacketKind::COMMITANDACTIVATE | PacketKind::INFORMANDACTIVATE => {
-                return End::look("the ensemble was reconfigured during sync");
+                return End::look(Cause::ReconfiguredDuringSync);
             }
             PacketKind::NEWLEADER => return self.new_leader(&packet, ctx),
             PacketKind::UPTODATE => return self.up_to_date(link, ctx),
@@ -167,11 +168,11 @@ impl Learner {
             sync.unacked.retain(|zxid| *zxid > committed);
         }
 
-        result.map_err(|reason| {
+        result.map_err(|error| {
             if self.wants_snapshot {
-                End::Look(reason)
+                End::Look(error.into())
             } else {
-                End::Resync(reason)
+                End::Resync(error.into())
             }
         })
     }
@@ -185,13 +186,13 @@ impl Learner {
             return packet_out_of_place(packet, "not syncing");
         };
         if packet.zxid != Zxid::new(sync.epoch, 0) {
-            return End::look("NEWLEADER of another epoch");
+            return End::look(Cause::NewLeaderOfOtherEpoch);
         }
 
         let text = packet.data_or_empty();
         if !text.is_empty() {
             let Some(config) = membership(text) else {
-                return End::look("the configuration in NEWLEADER cannot be read");
+                return End::look(Cause::UnreadableConfig);
             };
             ctx.configs.learn(config.clone(), ctx.disk, ctx.out);
             sync.config = Some(config);
@@ -216,7 +217,7 @@ impl Learner {
 
     pub(super) fn up_to_date(&mut self, link: LinkId, ctx: &mut Ctx<'_>) -> Result<(), End> {
         let Phase::Acknowledged(sync) = &mut self.phase else {
-            return End::look("UPTODATE before NEWLEADER was acknowledged");
+            return End::look(Cause::EarlyUpToDate);
         };
         let epoch = sync.epoch;
         let sync = std::mem::replace(sync, Sync::new(epoch, Zxid::ZERO));
@@ -239,7 +240,7 @@ impl Learner {
             let is_in_force = ctx.configs.committed().version == version && version > old.version;
             let changes_leader = is_in_force && !leads_on;
             if changed_part || changes_leader {
-                return End::look("the new configuration changes the leader or this server's role");
+                return End::look(Cause::ConfigChangesRoles);
             }
         }
 
@@ -301,7 +302,7 @@ impl Sync {
         }
     }
 
-    pub(super) fn commit(&mut self, zxid: Zxid, ctx: &Ctx<'_>) -> Result<(), String> {
+    pub(super) fn commit(&mut self, zxid: Zxid, ctx: &Ctx<'_>) -> Result<(), HistoryError> {
         if let Some(committed) = next_committed(self.committed, zxid, ctx)? {
             self.committed = committed;
         }

@@ -15,14 +15,13 @@ use base::ids::Zxid;
 use base::time::PeerTime;
 
 use super::{Peer, Role};
+use crate::errors::Cause;
 use crate::role::End;
 use crate::{Output, Status};
 
 /// Replaces `syncLimit` while clients wait for the disk, because the backlog is full. A healthy
 /// disk catches up with a burst within this time.
 pub(super) const BLOCKING_MAX: Duration = Duration::from_secs(2);
-
-const STALLED: &str = "the disk of dataLogDir does not keep up with the other members";
 
 /// The part of the backlog that other disks have committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,7 +86,9 @@ impl Peer {
         match self.role(now, out) {
             // Nobody else could lead, and this leader still serves reads.
             (Role::Leading(leader), ctx) if !leader.has_quorum_without_self(&ctx) => return,
-            (Role::Leading(leader), mut ctx) => leader.hand_over_to_quorum(STALLED, &mut ctx),
+            (Role::Leading(leader), mut ctx) => {
+                leader.hand_over_to_quorum(Cause::LogDiskStalled, &mut ctx)
+            }
             // The driver decides again whether to hold the clients.
             (Role::AwaitingDisk(..), ctx) => ctx.out.push(Output::Became(Status::Looking)),
             _ => {}
@@ -100,7 +101,7 @@ impl Peer {
         let must_leave =
             self.is_disk_stalled() && self.serving().is_some() && !self.is_handing_over();
         if must_leave {
-            End::look(STALLED)
+            End::look(Cause::LogDiskStalled)
         } else {
             Ok(())
         }

@@ -19,6 +19,7 @@ use super::{Peer, Role};
 use crate::Output;
 use crate::ballot::{Ballot, Report};
 use crate::election::ABSTENTION_TIMEOUT;
+use crate::errors::Cause;
 use crate::identity::{self, Exclusion, Foreign};
 use crate::role::End;
 
@@ -158,11 +159,11 @@ impl Peer {
 
         match &self.role {
             Role::Looking => self.look(now, out),
-            Role::Leading(_) if abstains => return End::look(why.describe(server)),
+            Role::Leading(_) if abstains => return End::look(Cause::Foreign(why.of(server))),
             Role::Learning(learner)
                 if learner.leader() == server && learner.serving().is_none() =>
             {
-                return End::look(why.describe(server));
+                return End::look(Cause::Foreign(why.of(server)));
             }
             _ => {}
         }

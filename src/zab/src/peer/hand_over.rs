@@ -10,6 +10,7 @@ use proto::additions::hand_over::{HandOverMessage, Refusal};
 use proto::quorum::QuorumPacket;
 
 use super::{Peer, Role, step_down_cooldown};
+use crate::errors::Cause;
 use crate::leader::Requester;
 use crate::role::End;
 use crate::{DataDirHealth, Output};
@@ -53,7 +54,7 @@ impl Peer {
         if let (Role::Leading(leader), mut ctx) = self.role(now, out)
             && leader.has_quorum_without_self(&ctx)
         {
-            leader.hand_over_if_possible("the server is stopping", &mut ctx);
+            leader.hand_over_if_possible(Cause::Stopping, &mut ctx);
         }
     }
 
@@ -72,7 +73,7 @@ impl Peer {
             && let (Role::Leading(leader), mut ctx) = self.role(now, out)
             && leader.has_quorum_without_self(&ctx)
         {
-            leader.hand_over_to_quorum("the disk of dataDir hangs", &mut ctx);
+            leader.hand_over_to_quorum(Cause::DataDirHangs, &mut ctx);
             self.stepped_down = Some((now, pause));
         }
     }
@@ -152,7 +153,7 @@ impl Peer {
         out: &mut Vec<Output>,
     ) -> Result<(), End> {
         if self.successor_deadline().is_some_and(|at| at <= now) {
-            return End::look("the successor of a hand-over has not started an epoch in time");
+            return End::look(Cause::SuccessorLate);
         }
 
         match self.role(now, out) {

@@ -28,6 +28,7 @@ use crate::ballot::Report;
 use crate::configs::Configs;
 use crate::disk::Disk;
 use crate::election::{Candidacy, Election, ElectionCtx, ElectionSettings, Outcome};
+use crate::errors::{Cause, EpochNotAccepted};
 use crate::heartbeat::FailureDetector;
 use crate::leader::{Leader, Requester};
 use crate::learner::Learner;
@@ -290,7 +291,7 @@ impl Peer {
             }
             Input::Purged(zxid) => self.disk.purge(zxid),
             Input::FarBehind(zxid) => self.disk.note_far_behind(zxid),
-            Input::OutOfSpace => return self.step_down(now, "the disk is full", out),
+            Input::OutOfSpace => return self.step_down(now, Cause::DiskFull, out),
             Input::CompareTrees { may_repair } => return self.compare_trees(now, may_repair, out),
             Input::TreeMeasured(zxid, digest) => return self.tree_measured(now, zxid, digest, out),
             Input::Packet(link, packet) if packet.kind == PacketKind::TREECHECK => {
@@ -313,12 +314,7 @@ impl Peer {
     }
 
     /// Steps down, if the followers form a quorum and no cooldown applies.
-    fn step_down(
-        &mut self,
-        now: PeerTime,
-        why: &'static str,
-        out: &mut Vec<Output>,
-    ) -> Result<(), End> {
+    fn step_down(&mut self, now: PeerTime, why: Cause, out: &mut Vec<Output>) -> Result<(), End> {
         let Some(pause) = step_down_cooldown(self.stepped_down, now) else {
             return Ok(());
         };
@@ -701,9 +697,7 @@ impl Peer {
 
         let accepted = disk.accepted_epoch();
         self.role = Role::Stopped;
-        out.push(Output::Stop(format!(
-            "the log ends in epoch {last}, and no epoch above {accepted} was accepted"
-        )));
+        out.push(Output::Stop(EpochNotAccepted { last, accepted }));
         false
     }
 

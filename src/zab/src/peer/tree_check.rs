@@ -28,10 +28,10 @@ use proto::additions::tree_check::{Tally, TreeCheck};
 use proto::quorum::QuorumPacket;
 
 use super::{Peer, Role};
+use crate::errors::Cause;
 use crate::role::End;
 use crate::{Output, Status};
 
-const OUTVOTED: &str = "most members have another tree";
 /// The longest pause between two requests for a snapshot, if the snapshots are not installed.
 const RETRY_MAX: Duration = Duration::from_hours(1);
 
@@ -266,7 +266,7 @@ impl Peer {
         self.send_to_learners(TreeCheck::Tally(tally), zxid, out);
 
         if quorum.is_some_and(|digest| digest != own) {
-            return self.step_down(now, OUTVOTED, out);
+            return self.step_down(now, Cause::TreeOutvoted, out);
         }
         Ok(())
     }
@@ -288,13 +288,13 @@ impl Peer {
         let is_sender_right = tally.quorum == Some(tally.sender);
         let is_repairable = is_wrong && is_sender_right;
         if is_repairable && self.trees.begin_attempt(now, self.config.sync_limit) {
-            return Err(End::Resync(OUTVOTED.to_owned()));
+            return Err(End::Resync(Cause::TreeOutvoted));
         }
 
         // Serving starts and stops only with a role.
         match (was_wrong, is_wrong) {
-            (false, true) => End::look(OUTVOTED),
-            (true, false) => End::look("most members have this server's tree again"),
+            (false, true) => End::look(Cause::TreeOutvoted),
+            (true, false) => End::look(Cause::TreeConfirmedAgain),
             _ => {
                 let forwarded = Tally {
                     sender: own,

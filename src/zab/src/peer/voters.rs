@@ -28,6 +28,7 @@ use proto::additions::trailer::MemberSummary;
 
 use super::{Peer, Role, election_ctx};
 use crate::ballot::Report;
+use crate::errors::Cause;
 use crate::own_record::OwnHistory;
 use crate::role::End;
 use crate::{Mark, Output, vote};
@@ -77,7 +78,7 @@ impl Peer {
             return;
         }
         let reason = if is_lost {
-            format!("server {from} knows that this empty server has had data")
+            Cause::HadData(from)
         } else if !is_empty && self.is_stale(from, trailer) {
             let mut record = self.disk.record().clone();
             // The files become a copy of their ensemble, so they may still lead if no voter has a
@@ -86,7 +87,7 @@ impl Peer {
             // Only one member's claim supports this, so a restart must undo it. The record, with
             // any later changes, stays in memory until a leader's history replaces the data.
             self.disk.assume_data_lost(record);
-            format!("server {from} knows that this server has had newer data")
+            Cause::HadNewerData(from)
         } else {
             return;
         };
