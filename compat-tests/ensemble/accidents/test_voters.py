@@ -113,7 +113,7 @@ def restore_one_by_one(sandbox, set_back):
     """Leaves only member 3 running. It has the newest copy, but member 2 has shown that copy to be stale."""
     ensemble = sandbox.ensemble(THREE)
     wait_until_all_know_each_other(ensemble)
-    oldest, witness, newest = ensemble
+    oldest, informant, newest = ensemble
     session, copies = ensemble.leader().session(), {}
     for member in ensemble:
         session.create(f"/before-{member.sid}")
@@ -123,13 +123,13 @@ def restore_one_by_one(sandbox, set_back):
         copies[member] = (shutil.copytree(directory, sandbox.path / f"copy{member.sid}"), directory)
         member.resume()
     session.create("/after")
-    witness.wait_position(newest, ensemble.wait_equal_zxid())
+    informant.wait_position(newest, ensemble.wait_equal_zxid())
     oldest.stop()
     newest.stop()
     put_back(*copies[newest])
     newest.spawn().wait_alarm("lost_data")
-    witness.stop()
-    for member in (oldest, witness):
+    informant.stop()
+    for member in (oldest, informant):
         put_back(*copies[member])
     return ensemble
 
@@ -243,14 +243,14 @@ def test_ids_that_were_removed_from_zoo_cfg_are_free_for_new_servers(sandbox):
 @pytest.mark.extended
 def test_wiped_member_stops_serving_its_empty_tree_read_only(sandbox):
     ensemble = sandbox.ensemble(THREE, settings={"readonlymode.enabled": "true"})
-    witness, wiped, _ = ensemble
+    informant, wiped, _ = ensemble
     wait_until_all_know_each_other(ensemble)
     ensemble.kill()
     wiped.wipe()
     wiped.spawn()
     eventually("the empty member to be read-only", lambda: wiped.mode() == "read-only")
 
-    witness.spawn()
+    informant.spawn()
     wiped.wait_log("not serving read-only: this member has lost its data")
     assert wiped.mode() is None
 

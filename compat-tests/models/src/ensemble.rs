@@ -50,9 +50,9 @@ const NO_RIVAL: &str = "members that hear a successor elect no leader";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wrong {
     /// Not a rule but an assumption: the other voters know that the volume had more.
-    LossWithoutWitness,
+    LossWithoutInformant,
     StaleMemberVotes,
-    WitnessRetracts,
+    InformantRetracts,
     UncommittedPositions,
     LostVotersCountInAnyQuorum,
     CopyNeverLeads,
@@ -83,7 +83,7 @@ struct State {
     /// The member whose volume is lost, or that has the client.
     subject: usize,
     /// The voter that has told the subject that it is stale.
-    witness: Option<usize>,
+    informant: Option<usize>,
     /// How many more of each may happen.
     left: Bounds,
     write: Write,
@@ -103,9 +103,9 @@ struct Bounds {
     swaps: u8,
     /// A member finds its files damaged, and so knows of its loss.
     damages: u8,
-    /// A member finds that its log was set back, or hears so from a witness.
+    /// A member finds that its log was set back, or hears so from an informant.
     copies: u8,
-    /// A witness tells the subject that it is stale, and may then forget why.
+    /// An informant tells the subject that it is stale, and may then forget why.
     claims: u8,
     early_commits: u8,
     /// A leader's disk stops writing.
@@ -130,7 +130,7 @@ enum Volume {
     /// Empty or stale. The member itself cannot tell.
     Rewound,
     Damaged,
-    /// Set back or stale, and the member knows that it is lost, whatever becomes of the witness.
+    /// Set back or stale, and the member knows that it is lost, whatever becomes of the informant.
     Copy,
     Foreign,
     RecoveredClone,
@@ -352,14 +352,17 @@ impl Ensemble {
         (is_foreign && !self.is(Wrong::IdentityIgnored)) || member.volume == Volume::Superseded
     }
 
-    fn is_witness(state: &State, at: usize) -> bool {
+    fn is_informant(state: &State, at: usize) -> bool {
         let subject = &state.members[state.subject];
-        let witness = &state.members[at];
+        let informant = &state.members[at];
         vote::is_stale(
             subject.history(),
-            Some(&witness.position),
+            Some(&informant.position),
             // A crash would leave no more.
-            vote::history(Epoch(witness.current), witness.zxid_at(witness.durable())),
+            vote::history(
+                Epoch(informant.current),
+                informant.zxid_at(informant.durable()),
+            ),
         )
     }
 
@@ -387,7 +390,7 @@ impl Ensemble {
             return Some(());
         }
         let is_rival = hears_subject && subject.volume == Volume::RecoveredClone;
-        let is_stale = group.iter().any(|at| Self::is_witness(state, *at))
+        let is_stale = group.iter().any(|at| Self::is_informant(state, *at))
             && !self.is(Wrong::StaleMemberVotes);
         let present = ALL.map(|at| group.contains(&at) && !self.stays_out(&state.members[at]));
         let lost = ALL.map(|at| {
@@ -669,12 +672,12 @@ impl Ensemble {
         let knows = |at: &usize| {
             *at == state.subject
                 || state.members[*at].volume == Volume::Damaged
-                || Self::is_witness(state, *at)
+                || Self::is_informant(state, *at)
         };
         require(
             volume != Volume::Rewound
                 || ALL.iter().all(knows)
-                || self.is(Wrong::LossWithoutWitness),
+                || self.is(Wrong::LossWithoutInformant),
         )?;
         spend(&mut state.left.swaps)
     }
@@ -693,21 +696,21 @@ impl Ensemble {
     }
 
     fn claim(state: &mut State, at: usize) -> Option<()> {
-        require(Self::is_witness(state, at))?;
+        require(Self::is_informant(state, at))?;
         let subject = &mut state.members[state.subject];
         // An empty member stores its loss.
         require(subject.volume == Volume::Rewound && subject.current > 0)?;
         subject.volume = Volume::Copy;
-        state.witness = Some(at);
+        state.informant = Some(at);
         spend(&mut state.left.claims)
     }
 
     fn forget(&self, state: &mut State) -> Option<()> {
-        let witness = state.witness.take()?;
-        Self::leave(state, witness);
-        state.members[witness].position = Zxid::ZERO;
+        let informant = state.informant.take()?;
+        Self::leave(state, informant);
+        state.members[informant].position = Zxid::ZERO;
         let subject = &mut state.members[state.subject];
-        if subject.volume == Volume::Copy && self.is(Wrong::WitnessRetracts) {
+        if subject.volume == Volume::Copy && self.is(Wrong::InformantRetracts) {
             subject.volume = Volume::Rewound;
         }
         Some(())
@@ -809,7 +812,7 @@ impl Model for Ensemble {
             }
         }
         actions.extend(self.has_client().then_some(Resend));
-        actions.extend(state.witness.map(|_| Forget));
+        actions.extend(state.informant.map(|_| Forget));
         if state.left.swaps > 0 {
             actions.extend(ALL.map(Ping));
             actions.extend([Volume::Rewound, Volume::Foreign, Volume::RecoveredClone].map(Swap));
@@ -1012,14 +1015,14 @@ fn each_wrong_rule_for_copies_breaks_a_promise() {
 }
 
 #[test]
-fn stale_member_must_stay_lost_when_its_witness_reports_otherwise() {
+fn stale_member_must_stay_lost_when_its_informant_reports_otherwise() {
     let bounds = Bounds {
         elections: 1,
         claims: 1,
         ..ONE_VOLUME
     };
     crate::assert_holds("claims", Ensemble::new(bounds, None));
-    let wrong = Wrong::WitnessRetracts;
+    let wrong = Wrong::InformantRetracts;
     crate::assert_breaks(wrong, Ensemble::new(bounds, Some(wrong)), ONE_COPY);
 }
 
@@ -1031,7 +1034,7 @@ fn promises_hold_when_a_write_is_resent() {
 #[test]
 fn each_wrong_rule_breaks_a_promise() {
     for (wrong, bounds, promise) in [
-        (Wrong::LossWithoutWitness, ONE_VOLUME, ONE_COPY),
+        (Wrong::LossWithoutInformant, ONE_VOLUME, ONE_COPY),
         (Wrong::StaleMemberVotes, ONE_VOLUME, ONE_COPY),
         (Wrong::UncommittedPositions, ONE_VOLUME, MAJORITY_WORKS),
         (Wrong::LostVotersCountInAnyQuorum, ONE_VOLUME, ONE_COPY),

@@ -67,13 +67,13 @@ impl State {
 
     /// Whether somebody knows who has had data. A member that was set back has forgotten that,
     /// until it is told.
-    fn has_witness(&self) -> bool {
+    fn has_informant(&self) -> bool {
         self.intact() < self.running.len() || self.running.iter().any(|files| !files.is_set_back)
     }
 
     fn is_stale(&self, own: &Files) -> bool {
-        let mut witnesses = self.running.iter().filter(|other| !other.is_set_back);
-        witnesses.any(|other| vote::is_stale(own.end, Some(&other.position), other.end))
+        let mut informants = self.running.iter().filter(|other| !other.is_set_back);
+        informants.any(|other| vote::is_stale(own.end, Some(&other.position), other.end))
     }
 }
 
@@ -150,7 +150,7 @@ impl Model for Restores {
             at_start
         });
 
-        let is_told = state.has_witness() && !self.is(Wrong::SetBackMemberVotes);
+        let is_told = state.has_informant() && !self.is(Wrong::SetBackMemberVotes);
         for at in 0..state.running.len() {
             let standing = state.standings[at];
             state.standings[at] = match standing {
@@ -163,7 +163,7 @@ impl Model for Restores {
         }
         state.elected = self.elect(&state);
         state.has_new_identity = state.elected.is_some()
-            && !state.has_witness()
+            && !state.has_informant()
             && self.is(Wrong::SetBackQuorumDrawsIdentity);
         Some(state)
     }
@@ -193,7 +193,7 @@ impl Model for Restores {
                 let old = standings.filter(|standing| **standing != MemberStanding::Intact);
                 state.elected.is_none()
                     || absent == 0
-                    || !state.has_witness()
+                    || !state.has_informant()
                     || absent + old.count() < model.quorum()
             }),
         ]

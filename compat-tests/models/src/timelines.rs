@@ -7,7 +7,7 @@
 //!
 //! An election is one step, which ends the previous leader (A5). Any quorum may hold one at any
 //! time, and may ignore the third voter. That covers all timers, so no promise here depends on one.
-//! A fault decides freely whether its member counts as lost, which covers all that witnesses may
+//! A fault decides freely whether its member counts as lost, which covers all that informants may
 //! know.
 
 use base::ids::{Epoch, ServerId, Zxid};
@@ -32,9 +32,9 @@ const LEARNER_STAYS: &str = "a learner that crashes is not foreign to its leader
 enum Wrong {
     /// Members keep no timelines, as in Java.
     NoTimelines,
-    /// Not a rule but A5: a member whose log is older than its epoch file has a witness, and so
+    /// Not a rule but A5: a member whose log is older than its epoch file has an informant, and so
     /// does not vote.
-    CutWithoutWitness,
+    CutWithoutInformant,
     EmptyEpochIsEvidence,
     HistoryBeforeTimeline,
     GapIgnored,
@@ -69,7 +69,7 @@ struct Disk {
     standing: MemberStanding,
 }
 
-/// Set back, and without a witness: the member votes, and skips epochs as a leader.
+/// Set back, and without an informant: the member votes, and skips epochs as a leader.
 const SET_BACK: MemberStanding = MemberStanding::SetBack(EnsembleId(1));
 /// A candidate without a vote. It stands for a wiped member too, which could do less.
 const COPY: MemberStanding = MemberStanding::Lost(Loss::Stale(EnsembleId(1)));
@@ -427,7 +427,7 @@ impl Model for Timelines {
                     (Fault::Wipe, COPY),
                 ];
                 actions.extend(faults.map(|(fault, standing)| Action::Fault(at, fault, standing)));
-                if self.is(Wrong::CutWithoutWitness) {
+                if self.is(Wrong::CutWithoutInformant) {
                     actions.push(Action::Fault(at, Fault::Cut, SET_BACK));
                 }
             }
@@ -551,7 +551,7 @@ fn each_wrong_rule_breaks_a_promise() {
     for (wrong, bounds, promise) in [
         (Wrong::NoTimelines, RESTORES, WRITES_STAY),
         (Wrong::NoTimelines, RESTORES, ONE_HISTORY),
-        (Wrong::CutWithoutWitness, RESTORES, WRITES_STAY),
+        (Wrong::CutWithoutInformant, RESTORES, WRITES_STAY),
         (Wrong::EmptyEpochIsEvidence, CRASHES, NOBODY_FOREIGN),
         (Wrong::HistoryBeforeTimeline, CRASHES, LEARNER_STAYS),
         (Wrong::GapIgnored, JAVA_MEMBERS, NOBODY_FOREIGN),

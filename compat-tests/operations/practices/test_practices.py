@@ -84,7 +84,7 @@ def old_snapshot_meets_a_lagging_member(site):
     site.restart()
     site.write("between")
     if not site.is_java:
-        # Only a witness can tell that the copy is old: any position in the new epoch does.
+        # Only an informant can tell that the copy is old: any position in the new epoch does.
         lagging.wait_position(restored, site.ensemble.wait_equal_zxid() >> 32 << 32)
     site.stop(lagging)
     site.write("after")

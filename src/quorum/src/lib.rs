@@ -134,7 +134,7 @@ impl QuorumPeer {
         let peer_config = settings::peer_config(config, id);
         let mut peer = Peer::new(clock.now(), peer_config, durable);
         if ran_out_of_space {
-            peer.log_is_outgrown();
+            peer.mark_log_out_of_space();
         }
 
         let links = Links::new(&settings, pipeline.context(), records.log.clone());

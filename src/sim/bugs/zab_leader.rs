@@ -9,11 +9,11 @@ use super::{Leader, Phase};
 use crate::learner_link::{Phase as LinkPhase, links_where, of_server};
 use crate::proposals::Proposals;
 use crate::quorum::Quorum;
-use crate::role::Ctx;
+use crate::role::RoleCtx;
 use crate::{Input, Output, Status};
 
 impl Leader {
-    pub(crate) fn before_step(&mut self, bug: InjectedBug, input: &mut Input, ctx: &Ctx<'_>) {
+    pub(crate) fn before_step(&mut self, bug: InjectedBug, input: &mut Input, ctx: &RoleCtx<'_>) {
         match (bug, input) {
             (InjectedBug::EpochReused, Input::Packet(_, greeting))
                 if self.phase == Phase::CollectingEpochs =>
@@ -36,7 +36,7 @@ impl Leader {
     }
 
     /// `ctx.out` has the outputs of this step only.
-    pub(crate) fn after_step(&mut self, bug: InjectedBug, ctx: &mut Ctx<'_>) {
+    pub(crate) fn after_step(&mut self, bug: InjectedBug, ctx: &mut RoleCtx<'_>) {
         let has_begun = ctx.out.contains(&Output::Became(Status::Leading));
         match bug {
             InjectedBug::LeaderForgetsTail if has_begun => {
@@ -73,8 +73,8 @@ impl Leader {
         }
     }
 
-    fn wrong_commit_point(&self, bug: InjectedBug, ctx: &Ctx<'_>) -> Option<Zxid> {
-        let logged_by = |quorum: &Quorum| quorum.highest_reached(|id| self.reached(id, ctx))?;
+    fn wrong_commit_point(&self, bug: InjectedBug, ctx: &RoleCtx<'_>) -> Option<Zxid> {
+        let logged_by = |quorum: &Quorum| quorum.highest_reached(|id| self.durable_at(id, ctx))?;
         match bug {
             InjectedBug::CommitWithoutQuorum => Some(ctx.disk.durable()),
             InjectedBug::MembersByNewQuorum => logged_by(ctx.configs.newer_quorum()?),
@@ -86,7 +86,7 @@ impl Leader {
     }
 }
 
-fn skip_first_of_diff(ctx: &mut Ctx<'_>) {
+fn skip_first_of_diff(ctx: &mut RoleCtx<'_>) {
     let is_new_leader = |output: &Output| match output {
         Output::Send(_, packet) => packet.kind == PacketKind::NEWLEADER,
         _ => false,

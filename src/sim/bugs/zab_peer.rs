@@ -7,8 +7,8 @@ use base::injected_bug::InjectedBug;
 use base::time::PeerTime;
 use proto::quorum::{PacketKind, QuorumPacket};
 
-use super::{Peer, Role};
-use crate::role::simple;
+use super::{Peer, PeerRole};
+use crate::role::bare_packet;
 use crate::{Input, Output, Write};
 
 impl Peer {
@@ -25,8 +25,8 @@ impl Peer {
             _ => None,
         };
         let serves = self.serving().is_some();
-        match (self.role(now, out), bug, &mut input) {
-            ((Role::Leading(leader), ctx), ..) => leader.before_step(bug, &mut input, &ctx),
+        match (self.role_and_ctx(now, out), bug, &mut input) {
+            ((PeerRole::Leading(leader), ctx), ..) => leader.before_step(bug, &mut input, &ctx),
             (_, InjectedBug::TruncIgnored, Input::Packet(_, packet))
                 if packet.kind == PacketKind::TRUNC =>
             {
@@ -40,9 +40,9 @@ impl Peer {
             _ => {}
         }
         self.step_correctly(now, input, out);
-        match (self.role(now, out), arrived) {
-            ((Role::Leading(leader), mut ctx), _) => leader.after_step(bug, &mut ctx),
-            ((Role::Learning(_), _), Some(arrived)) => self.after_packet(bug, now, arrived, out),
+        match (self.role_and_ctx(now, out), arrived) {
+            ((PeerRole::Leading(leader), mut ctx), _) => leader.after_step(bug, &mut ctx),
+            ((PeerRole::Learning(_), _), Some(arrived)) => self.after_packet(bug, now, arrived, out),
             _ => {}
         }
         match bug {
@@ -72,7 +72,7 @@ impl Peer {
         }
         match (bug, kind) {
             (InjectedBug::AckBeforeDurable, PacketKind::PROPOSAL) if self.serving().is_some() => {
-                out.push(Output::Send(link, simple(PacketKind::ACK, zxid)));
+                out.push(Output::Send(link, bare_packet(PacketKind::ACK, zxid)));
             }
             (InjectedBug::EpochBeforeHistory, PacketKind::DIFF | PacketKind::TRUNC) => {
                 let epoch = self.disk.accepted_epoch();
@@ -83,8 +83,8 @@ impl Peer {
             | (InjectedBug::JoinBeforeDurable, PacketKind::NEWLEADER) => {
                 if let Some(Output::Persist(write)) = out.last() {
                     let mark = write.mark();
-                    if let (Role::Learning(learner), mut ctx) = self.role(now, out) {
-                        let _ = learner.persisted(mark, &mut ctx);
+                    if let (PeerRole::Learning(learner), mut ctx) = self.role_and_ctx(now, out) {
+                        let _ = learner.on_persisted(mark, &mut ctx);
                     }
                 }
             }

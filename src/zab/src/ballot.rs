@@ -102,16 +102,16 @@ impl Ballot {
         Ballot::Deferred { zxid }
     }
 
-    pub fn of(said: &Notification) -> Ballot {
-        let candidate = Some(said.leader).filter(|leader| *leader != NOBODY);
-        let is_looking = said.state == PeerState::Looking;
+    pub fn of(message: &Notification) -> Ballot {
+        let candidate = Some(message.leader).filter(|leader| *leader != NOBODY);
+        let is_looking = message.state == PeerState::Looking;
 
-        match (candidate, said.zxid, said.peer_epoch) {
+        match (candidate, message.zxid, message.peer_epoch) {
             (_, LOST_DATA, epoch) if is_looking => Ballot::Lost { candidate, epoch },
             (Some(leader), zxid, peer_epoch) => Ballot::For(Vote {
                 leader,
                 zxid,
-                round: said.election_epoch,
+                round: message.election_epoch,
                 peer_epoch,
             }),
             (None, NO_HISTORY, NO_EPOCH) => Ballot::Observer,
@@ -133,7 +133,7 @@ impl Ballot {
 
 /// A notification with its ballot decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Report {
+pub struct ElectionMessage {
     pub state: PeerState,
     pub round: i64,
     pub ballot: Ballot,
@@ -145,28 +145,28 @@ pub struct Report {
     pub trailer: Option<Box<NotificationTrailer>>,
 }
 
-impl Report {
+impl ElectionMessage {
     /// What the sender says about its data. `None` from a Java server.
     pub(crate) fn sender(&self) -> Option<&MemberSummary> {
         Some(&self.trailer.as_ref()?.sender)
     }
 }
 
-impl From<Notification> for Report {
-    fn from(said: Notification) -> Report {
-        Report {
-            state: said.state,
-            round: said.election_epoch,
-            ballot: Ballot::of(&said),
-            version: said.version,
-            config: said.config,
-            trailer: said.trailer,
+impl From<Notification> for ElectionMessage {
+    fn from(message: Notification) -> ElectionMessage {
+        ElectionMessage {
+            state: message.state,
+            round: message.election_epoch,
+            ballot: Ballot::of(&message),
+            version: message.version,
+            config: message.config,
+            trailer: message.trailer,
         }
     }
 }
 
-impl From<Report> for Notification {
-    fn from(report: Report) -> Notification {
+impl From<ElectionMessage> for Notification {
+    fn from(report: ElectionMessage) -> Notification {
         let (leader, zxid, peer_epoch) = report.ballot.fields();
         Notification {
             state: report.state,
@@ -215,7 +215,7 @@ mod tests {
                 config: None,
                 trailer: None,
             };
-            let report = Report::from(notification.clone());
+            let report = ElectionMessage::from(notification.clone());
             assert_eq!(report.ballot, ballot);
             assert_eq!(Notification::from(report), notification);
         }

@@ -12,40 +12,40 @@ use crate::quorum::Quorum;
 use crate::{Output, Write};
 
 #[derive(Debug)]
-pub(super) struct Configs {
+pub(super) struct PeerMemberships {
     me: ServerId,
     reconfig_enabled: bool,
-    committed: Counted,
+    committed: MembershipWithQuorum,
     /// The last seen configuration, if its version is above the committed one's.
-    newer: Option<Counted>,
+    newer: Option<MembershipWithQuorum>,
 }
 
 #[derive(Debug)]
-struct Counted {
+struct MembershipWithQuorum {
     membership: Membership,
     quorum: Quorum,
 }
 
-impl Counted {
-    fn new(membership: Membership) -> Counted {
+impl MembershipWithQuorum {
+    fn new(membership: Membership) -> MembershipWithQuorum {
         let quorum = Quorum::new(&membership);
-        Counted { membership, quorum }
+        MembershipWithQuorum { membership, quorum }
     }
 }
 
-impl Configs {
+impl PeerMemberships {
     pub(super) fn new(
         me: ServerId,
         reconfig_enabled: bool,
         committed: Membership,
         last_seen: Option<Membership>,
-    ) -> Configs {
+    ) -> PeerMemberships {
         let newer = last_seen.filter(|seen| reconfig_enabled && seen.version > committed.version);
-        Configs {
+        PeerMemberships {
             me,
             reconfig_enabled,
-            committed: Counted::new(committed),
-            newer: newer.map(Counted::new),
+            committed: MembershipWithQuorum::new(committed),
+            newer: newer.map(MembershipWithQuorum::new),
         }
     }
 
@@ -97,10 +97,15 @@ impl Configs {
     }
 
     /// Persists a newer, proposed configuration. Does nothing if reconfiguration is disabled.
-    pub(super) fn see(&mut self, config: Membership, disk: &mut Disk, out: &mut Vec<Output>) {
+    pub(super) fn store_proposed(
+        &mut self,
+        config: Membership,
+        disk: &mut Disk,
+        out: &mut Vec<Output>,
+    ) {
         if self.reconfig_enabled && config.version > self.last_seen().version {
             disk.write(Write::SeenConfig(config.clone()), out);
-            self.newer = Some(Counted::new(config));
+            self.newer = Some(MembershipWithQuorum::new(config));
             self.announce(out);
         }
     }
@@ -108,12 +113,17 @@ impl Configs {
     /// Adopts the configuration of an elected leader. If this server has seen a newer one that the
     /// leader does not know, the newer one is dropped: a quorum has accepted the leader's epoch, so
     /// no quorum ever acknowledged the newer configuration, and none ever will.
-    pub(super) fn learn(&mut self, config: Membership, disk: &mut Disk, out: &mut Vec<Output>) {
+    pub(super) fn adopt_from_leader(
+        &mut self,
+        config: Membership,
+        disk: &mut Disk,
+        out: &mut Vec<Output>,
+    ) {
         let known = self.last_seen().version;
         if self.reconfig_enabled && config.version != known {
             let is_newer = config.version > self.committed().version;
             disk.write(Write::SeenConfig(config.clone()), out);
-            self.newer = is_newer.then(|| Counted::new(config));
+            self.newer = is_newer.then(|| MembershipWithQuorum::new(config));
             self.announce(out);
         }
     }
@@ -133,7 +143,7 @@ impl Configs {
         let was_observer = self.is_observer();
         let committed = config.version;
         disk.write(Write::CommittedConfig(config.clone()), out);
-        self.committed = Counted::new(config);
+        self.committed = MembershipWithQuorum::new(config);
         self.newer = self
             .newer
             .take()
@@ -153,7 +163,11 @@ impl Configs {
 
 /// Whether the server votes in the new configuration and has the same addresses there as in the old
 /// one.
-pub(super) fn stays(id: ServerId, old: &Membership, new: &Membership) -> bool {
+pub(super) fn keeps_voting_at_same_address(
+    id: ServerId,
+    old: &Membership,
+    new: &Membership,
+) -> bool {
     let place = |membership: &Membership| {
         let server = membership.servers.get(&id)?;
         let mut addresses: Vec<(String, u16)> = server
@@ -196,12 +210,12 @@ mod tests {
     fn both_quorums_are_needed_until_newer_config_commits() {
         let old = config("server.1=a:1:2 server.2=b:1:2 server.3=c:1:2 version=5");
         let new = config("server.3=c:1:2 server.4=d:1:2 server.5=e:1:2 version=6");
-        let mut configs = Configs::new(ServerId(1), true, old, None);
+        let mut configs = PeerMemberships::new(ServerId(1), true, old, None);
         let mut disk = disk();
         let mut out = Vec::new();
-        let met = |configs: &Configs, ids: &[i64]| configs.met(|id| ids.contains(&id.0));
+        let met = |configs: &PeerMemberships, ids: &[i64]| configs.met(|id| ids.contains(&id.0));
         assert!(met(&configs, &[1, 2]));
-        configs.see(new.clone(), &mut disk, &mut out);
+        configs.store_proposed(new.clone(), &mut disk, &mut out);
         assert!(!met(&configs, &[1, 2]) && !met(&configs, &[4, 5]));
         assert!(met(&configs, &[1, 3, 4]));
         assert!(
@@ -224,14 +238,14 @@ mod tests {
     fn config_is_ignored_if_older_or_reconfig_is_disabled() {
         let old = config("server.1=a:1:2 version=5");
         let newer = config("server.2=a:1:2 version=6");
-        let mut off = Configs::new(ServerId(1), false, old.clone(), Some(newer.clone()));
+        let mut off = PeerMemberships::new(ServerId(1), false, old.clone(), Some(newer.clone()));
         let mut disk = disk();
         let mut out = Vec::new();
-        off.see(newer.clone(), &mut disk, &mut out);
+        off.store_proposed(newer.clone(), &mut disk, &mut out);
         off.commit(newer.clone(), &mut disk, &mut out);
         assert_eq!((off.last_seen(), out.len()), (&old, 0));
-        let mut on = Configs::new(ServerId(1), true, newer.clone(), Some(old.clone()));
-        on.see(old, &mut disk, &mut out);
+        let mut on = PeerMemberships::new(ServerId(1), true, newer.clone(), Some(old.clone()));
+        on.store_proposed(old, &mut disk, &mut out);
         assert_eq!((on.last_seen(), out.len()), (&newer, 0));
     }
 
@@ -241,7 +255,11 @@ mod tests {
         let new = config("server.1=a:1:9 server.2=b:7:2 server.3=c:1:2:observer server.4=d:1:2");
         let expected = [(1, true), (2, false), (3, false), (4, false)];
         for (id, stay) in expected {
-            assert_eq!(stays(ServerId(id), &old, &new), stay, "{id}");
+            assert_eq!(
+                keeps_voting_at_same_address(ServerId(id), &old, &new),
+                stay,
+                "{id}"
+            );
         }
     }
 }

@@ -38,7 +38,7 @@ pub(super) struct Disk {
     /// The last zxid of a history that was restored from a backup.
     restored: Option<Zxid>,
     /// The disk has no space to extend the log.
-    is_outgrown: bool,
+    is_log_out_of_space: bool,
     /// The log after this zxid is too large for a DIFF.
     far_behind: Option<Zxid>,
     /// Like the epochs, the member record may not be durable yet.
@@ -68,7 +68,7 @@ impl Disk {
             after_delivery: VecDeque::new(),
             restored: durable.is_restored.then_some(last),
             has_tree: true,
-            is_outgrown: false,
+            is_log_out_of_space: false,
             far_behind: None,
             pending: VecDeque::new(),
         }
@@ -181,17 +181,17 @@ impl Disk {
 
     /// Whether this server wants a snapshot because the log is out of space: the leader's tree may
     /// be smaller.
-    pub(super) fn is_outgrown(&self) -> bool {
-        self.is_outgrown
+    pub(super) fn is_log_out_of_space(&self) -> bool {
+        self.is_log_out_of_space
     }
 
-    pub(super) fn outgrown(&mut self) {
-        self.is_outgrown = true;
+    pub(super) fn mark_log_out_of_space(&mut self) {
+        self.is_log_out_of_space = true;
     }
 
     /// The log has the leader's whole history, so it is no longer out of space.
-    pub(super) fn has_caught_up(&mut self) {
-        self.is_outgrown = false;
+    pub(super) fn clear_log_out_of_space(&mut self) {
+        self.is_log_out_of_space = false;
     }
 
     /// Whether no write is in flight.
@@ -251,7 +251,7 @@ impl Disk {
                 self.log = LogShape::starting_at(*zxid);
                 self.durable = *zxid;
                 self.committed = *zxid;
-                self.is_outgrown = false;
+                self.is_log_out_of_space = false;
                 self.restored = None;
                 self.far_behind = None;
             }
@@ -286,7 +286,7 @@ impl Disk {
     }
 
     /// Records a completed write.
-    pub(super) fn persisted(&mut self, mark: Mark) {
+    pub(super) fn on_persisted(&mut self, mark: Mark) {
         let Mark::Log(zxid) = mark else {
             let expected = self.pending.pop_front();
             assert_eq!(Some(mark), expected, "disk writes complete in order");

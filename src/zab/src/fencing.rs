@@ -7,17 +7,21 @@
 
 use base::ids::Epoch;
 
-use crate::election::Counting;
-use crate::role::Ctx;
+use crate::election::QuorumRule;
+use crate::role::RoleCtx;
 
 /// What a new leader of `epoch` announces. Call before the record and the current epoch change.
-pub(super) fn fenced_since(epoch: Epoch, counting: Counting, ctx: &Ctx<'_>) -> Option<Epoch> {
+pub(super) fn fenced_since(
+    epoch: Epoch,
+    quorum_rule: QuorumRule,
+    ctx: &RoleCtx<'_>,
+) -> Option<Epoch> {
     // An epoch serves only once it is the current epoch of a quorum, and no voter of the new
     // leader's quorum is ahead of that leader. So no epoch has served since the leader's current
     // one, unless voters have forgotten.
     let after_current = ctx.disk.current_epoch().next();
     let is_nothing_forgotten =
-        counting == Counting::IntactVoters && ctx.disk.standing().copy_of().is_none();
+        quorum_rule == QuorumRule::IntactVoters && ctx.disk.standing().copy_of().is_none();
     let since = if is_nothing_forgotten {
         ctx.disk.fenced_since.unwrap_or(after_current)
     } else {

@@ -10,9 +10,9 @@ use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
 
 use super::pop_if;
-use crate::learning::{activate, commit, take, txn_of};
+use crate::learning::{activate, commit, log_proposal, txn_of};
 use crate::observer_master::ObserverMaster;
-use crate::role::{Ctx, End, handle_control_packet, simple};
+use crate::role::{End, RoleCtx, bare_packet, handle_control_packet};
 
 #[derive(Debug)]
 pub(super) struct Follower {
@@ -37,45 +37,45 @@ impl Follower {
     }
 
     /// Sends one ACK per proposal, because Java leaders count them individually.
-    pub(super) fn persisted(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
+    pub(super) fn on_persisted(&mut self, link: LinkId, ctx: &mut RoleCtx<'_>) {
         let durable = ctx.disk.durable();
         while let Some(zxid) = pop_if(&mut self.unacked, |zxid| *zxid <= durable) {
-            ctx.send(link, simple(PacketKind::ACK, zxid));
+            ctx.send(link, bare_packet(PacketKind::ACK, zxid));
         }
         self.apply_early_commit(ctx);
     }
 
-    fn apply_early_commit(&self, ctx: &mut Ctx<'_>) {
+    fn apply_early_commit(&self, ctx: &mut RoleCtx<'_>) {
         ctx.disk
             .commit(self.early_commit.min(ctx.disk.durable()), ctx.out);
     }
 
-    pub(super) fn packet(
+    pub(super) fn on_packet(
         &mut self,
         leader: ServerId,
         link: LinkId,
         packet: QuorumPacket,
         reconfig: &mut Option<(Zxid, Membership)>,
         mut observers: Option<&mut ObserverMaster>,
-        ctx: &mut Ctx<'_>,
+        ctx: &mut RoleCtx<'_>,
     ) -> Result<(), End> {
         match packet.kind {
             PacketKind::PROPOSAL => {
                 let txn = txn_of(&packet)?;
                 let zxid = txn.zxid;
-                if let Some(config) = ctx.see(&txn) {
+                if let Some(config) = ctx.note_proposed_config(&txn) {
                     *reconfig = Some((zxid, config));
                 }
 
                 let is_new = zxid > ctx.disk.log().last();
                 if is_new && let Some(observers) = observers.as_mut() {
-                    observers.proposed(&txn);
+                    observers.on_proposal(&txn);
                 }
 
-                take(txn, self.epoch, ctx)?;
+                log_proposal(txn, self.epoch, ctx)?;
                 self.unacked.push_back(zxid);
                 // A proposal that is already durable is acknowledged immediately.
-                self.persisted(link, ctx);
+                self.on_persisted(link, ctx);
             }
             PacketKind::COMMIT => {
                 commit(packet.zxid, ctx)?;

@@ -36,7 +36,7 @@ use proto::quorum::{PROTOCOL_VERSION, PacketKind, QuorumPacket};
 use crate::Output;
 use crate::errors::{CloseReason, ForeignServer};
 use crate::recovery::recovered;
-use crate::role::Ctx;
+use crate::role::RoleCtx;
 use crate::timeline::{Fork, Lineage};
 
 /// Why another member's data is foreign.
@@ -104,7 +104,7 @@ pub fn is_successor(own: &MemberRecord, last: Zxid, other: &MemberSummary) -> bo
 pub(super) fn choose(
     brought: impl Iterator<Item = Identity>,
     continued: Option<EnsembleId>,
-    ctx: &mut Ctx<'_>,
+    ctx: &mut RoleCtx<'_>,
 ) {
     let own = ctx.disk.record().identity;
     let is_own = |identity: &Identity| own.is_some_and(|own| own.id == identity.id);
@@ -122,7 +122,7 @@ pub(super) fn choose(
 }
 
 /// A serving leader confirms its identity once the voters that have stored it form a quorum.
-pub(super) fn confirm(has_stored: impl Fn(ServerId) -> bool, ctx: &mut Ctx<'_>) {
+pub(super) fn confirm(has_stored: impl Fn(ServerId) -> bool, ctx: &mut RoleCtx<'_>) {
     let Some(own) = ctx.disk.record().identity else {
         return;
     };
@@ -141,7 +141,7 @@ pub(super) fn confirm(has_stored: impl Fn(ServerId) -> bool, ctx: &mut Ctx<'_>) 
 /// A learner that has the leader's history takes over the leader's identity and the voters'
 /// positions. Called at NEWLEADER, before the current epoch is written, and with each later
 /// trailer. `None`: the leader is a Java server.
-pub(super) fn learn(leader: Option<&MemberSummary>, ctx: &mut Ctx<'_>) {
+pub(super) fn learn(leader: Option<&MemberSummary>, ctx: &mut RoleCtx<'_>) {
     let tentative = |own| Identity {
         is_confirmed: false,
         ..own
@@ -162,7 +162,7 @@ pub(super) fn check_greeting(
     link: LinkId,
     server: ServerId,
     greeting: &QuorumPacket,
-    ctx: &mut Ctx<'_>,
+    ctx: &mut RoleCtx<'_>,
 ) -> Result<(), CloseReason> {
     let learner = greeting
         .trailer::<GreetingTrailer>()

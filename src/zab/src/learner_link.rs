@@ -26,8 +26,8 @@ use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
 use crate::disk::Disk;
 use crate::errors::CloseReason;
-use crate::role::{Ctx, simple};
-use crate::{Heartbeat, HistoryForm, LearnerStatus, Output, PeerConfig};
+use crate::role::{RoleCtx, bare_packet};
+use crate::{Heartbeat, HistoryForm, LearnerStatus, Output, PeerConfig, SyncKind};
 
 /// A learner is silent once this many heartbeat intervals pass without a response.
 const SILENT_INTERVALS: u32 = 4;
@@ -126,7 +126,7 @@ impl LearnerLink {
         }
     }
 
-    pub(super) fn greeted(&mut self, server: ServerId, greeting: &QuorumPacket) {
+    pub(super) fn on_greeting(&mut self, server: ServerId, greeting: &QuorumPacket) {
         self.server = server;
         self.is_observer = greeting.kind == PacketKind::OBSERVERINFO;
         self.phase = Phase::Greeted;
@@ -141,7 +141,7 @@ impl LearnerLink {
         link: LinkId,
         epoch: Epoch,
         next_timeline: Timeline,
-        ctx: &mut Ctx<'_>,
+        ctx: &mut RoleCtx<'_>,
     ) {
         self.phase = Phase::Promising;
         let zxid = Zxid::new(epoch, 0);
@@ -161,7 +161,7 @@ impl LearnerLink {
         after: Zxid,
         up_to: Zxid,
         form: HistoryForm,
-        ctx: &mut Ctx<'_>,
+        ctx: &mut RoleCtx<'_>,
     ) -> Zxid {
         if after < up_to {
             self.receiving += 1;
@@ -176,7 +176,7 @@ impl LearnerLink {
     }
 
     /// The NEWLEADER for a learner that was sent everything up to `position`.
-    pub(super) fn new_leader(
+    pub(super) fn prepare_new_leader(
         &mut self,
         epoch: Epoch,
         config: &Membership,
@@ -203,7 +203,7 @@ impl LearnerLink {
         &mut self,
         link: LinkId,
         heartbeat: Option<Heartbeat>,
-        ctx: &mut Ctx<'_>,
+        ctx: &mut RoleCtx<'_>,
     ) {
         if let Some(line) = self.deferred_log_line.take() {
             tracing::info!("{line}");
@@ -242,15 +242,15 @@ impl LearnerLink {
         self.trailer.as_ref()?.lessee
     }
 
-    pub(super) fn ping(&mut self, link: LinkId, zxid: Zxid, ctx: &mut Ctx<'_>) {
+    pub(super) fn ping(&mut self, link: LinkId, zxid: Zxid, ctx: &mut RoleCtx<'_>) {
         ctx.tell_leases(leases::Input::Ping(link));
-        let packet = simple(PacketKind::PING, zxid);
+        let packet = bare_packet(PacketKind::PING, zxid);
         ctx.send(link, self.add_trailer(packet, ctx.disk, |summary| summary));
     }
 
     /// Call after a ping response has gone to the driver. Returns true if the learner is new or was
     /// silent, so that its clients may be waiting for a lease.
-    pub(super) fn responded(&mut self, link: LinkId, ctx: &mut Ctx<'_>) -> bool {
+    pub(super) fn on_ping_response(&mut self, link: LinkId, ctx: &mut RoleCtx<'_>) -> bool {
         let Some(heartbeat) = ctx.config.heartbeat else {
             return false;
         };
@@ -280,10 +280,10 @@ impl LearnerLink {
     }
 
     /// Whether the learner is being synchronised, with or without a snapshot as given.
-    fn is_syncing(&self, with_snapshot: bool) -> bool {
+    fn is_syncing(&self, kind: SyncKind) -> bool {
         match self.phase {
-            Phase::Receiving => with_snapshot,
-            Phase::Syncing { by_snapshot, .. } => by_snapshot == with_snapshot,
+            Phase::Receiving => kind == SyncKind::Snapshot,
+            Phase::Syncing { by_snapshot, .. } => by_snapshot == (kind == SyncKind::Snapshot),
             _ => false,
         }
     }
@@ -312,7 +312,7 @@ impl LearnerLink {
     }
 
     /// A log range or snapshot has been sent completely.
-    pub(super) fn sent(&mut self, now: PeerTime) {
+    pub(super) fn on_transfer_sent(&mut self, now: PeerTime) {
         self.receiving = self.receiving.saturating_sub(1);
         self.heard = now;
     }
@@ -336,7 +336,7 @@ impl LearnerLink {
 
     /// Whether this is a live follower that takes early commits, and forms a quorum with this
     /// server alone.
-    pub(super) fn is_partner(&self, ctx: &Ctx<'_>) -> bool {
+    pub(super) fn is_partner(&self, ctx: &RoleCtx<'_>) -> bool {
         let has_asked = |trailer: &GreetingTrailer| trailer.takes_early_commits;
         let is_in_pair = |id: ServerId| id == ctx.config.id || self.is_follower(id);
         ctx.config.early_commits
@@ -441,8 +441,8 @@ impl fmt::Display for LearnerLink {
 }
 
 /// How many of these learners are being synchronised, with or without a snapshot as given.
-pub(super) fn syncs_under_way(links: &Links, with_snapshot: bool) -> u64 {
-    links_where(links, |learner| learner.is_syncing(with_snapshot)).len() as u64
+pub(super) fn syncs_under_way(links: &Links, kind: SyncKind) -> u64 {
+    links_where(links, |learner| learner.is_syncing(kind)).len() as u64
 }
 
 pub(super) fn links_where(links: &Links, holds: impl Fn(&LearnerLink) -> bool) -> Vec<LinkId> {
@@ -450,7 +450,7 @@ pub(super) fn links_where(links: &Links, holds: impl Fn(&LearnerLink) -> bool) -
     links.map(|(link, _)| *link).collect()
 }
 
-pub(super) fn check_versions(info: &LearnerInfo, ctx: &Ctx<'_>) -> Result<(), CloseReason> {
+pub(super) fn check_versions(info: &LearnerInfo, ctx: &RoleCtx<'_>) -> Result<(), CloseReason> {
     if info.protocol_version < PROTOCOL_VERSION {
         return Err(CloseReason::OldProtocol(info.protocol_version));
     }

@@ -7,9 +7,9 @@ use proto::quorum::{PacketKind, QuorumPacket};
 
 use crate::errors::CloseReason;
 use crate::learner_link::{IdConflict, Links, Phase, links_where, of_server, syncs_under_way};
-use crate::role::{Ctx, simple};
+use crate::role::{RoleCtx, bare_packet};
 use crate::sync_plan::SyncPlan;
-use crate::{LearnerStatus, Output};
+use crate::{LearnerStatus, Output, SyncKind};
 
 pub(super) trait LearnerMaster {
     fn links(&self) -> &Links;
@@ -25,20 +25,20 @@ pub(super) trait LearnerMaster {
     fn forget(&mut self, link: LinkId);
 
     /// Handles FOLLOWERINFO or OBSERVERINFO.
-    fn greeted(
+    fn on_greeting(
         &mut self,
         link: LinkId,
         packet: &QuorumPacket,
-        ctx: &mut Ctx<'_>,
+        ctx: &mut RoleCtx<'_>,
     ) -> Result<(), CloseReason>;
 
     /// Sends all transactions after `after`, then NEWLEADER.
-    fn complete_sync(&mut self, link: LinkId, after: Zxid, ctx: &mut Ctx<'_>);
+    fn complete_sync(&mut self, link: LinkId, after: Zxid, ctx: &mut RoleCtx<'_>);
 
     /// A transfer is complete. The learner's timeout applies from now on.
-    fn sent(&mut self, link: LinkId, now: PeerTime);
+    fn on_transfer_sent(&mut self, link: LinkId, now: PeerTime);
 
-    fn heard(&mut self, link: LinkId, now: PeerTime) {
+    fn on_bytes_read(&mut self, link: LinkId, now: PeerTime) {
         if let Some(learner) = self.links_mut().get_mut(&link) {
             learner.note_activity(now);
         }
@@ -49,7 +49,7 @@ pub(super) trait LearnerMaster {
         out.extend(self.links().keys().copied().map(Output::Close));
     }
 
-    fn disconnect(&mut self, link: LinkId, why: CloseReason, ctx: &mut Ctx<'_>) {
+    fn disconnect(&mut self, link: LinkId, why: CloseReason, ctx: &mut RoleCtx<'_>) {
         if let Some(learner) = self.links().get(&link) {
             tracing::warn!("closing the connection to {learner}: {why}");
         }
@@ -57,7 +57,7 @@ pub(super) trait LearnerMaster {
         ctx.out.push(Output::Close(link));
     }
 
-    fn disconnect_silent(&mut self, ctx: &mut Ctx<'_>) {
+    fn disconnect_silent(&mut self, ctx: &mut RoleCtx<'_>) {
         for link in links_where(self.links(), |one| one.is_silent(ctx.now, ctx.config)) {
             self.disconnect(link, CloseReason::ReadTimeout, ctx);
         }
@@ -70,7 +70,7 @@ pub(super) trait LearnerMaster {
         link: LinkId,
         server: ServerId,
         greeting: &QuorumPacket,
-        ctx: &mut Ctx<'_>,
+        ctx: &mut RoleCtx<'_>,
     ) -> bool {
         if let Some((older, old)) = of_server(self.links(), server) {
             if old.is_live()
@@ -84,13 +84,13 @@ pub(super) trait LearnerMaster {
         }
 
         if let Some(learner) = self.links_mut().get_mut(&link) {
-            learner.greeted(server, greeting);
+            learner.on_greeting(server, greeting);
         }
         true
     }
 
     /// Closes one of two links with the same server id.
-    fn resolve_id_conflict(&mut self, conflict: &IdConflict, ctx: &mut Ctx<'_>) {
+    fn resolve_id_conflict(&mut self, conflict: &IdConflict, ctx: &mut RoleCtx<'_>) {
         if conflict.is_rejected {
             return self.disconnect(conflict.link, CloseReason::DuplicateServerId, ctx);
         }
@@ -98,7 +98,7 @@ pub(super) trait LearnerMaster {
         if let Some(older) = conflict.older {
             self.disconnect(older, CloseReason::Replaced, ctx);
         }
-        if let Err(why) = self.greeted(conflict.link, &conflict.greeting, ctx) {
+        if let Err(why) = self.on_greeting(conflict.link, &conflict.greeting, ctx) {
             self.disconnect(conflict.link, why, ctx);
         }
     }
@@ -112,16 +112,19 @@ pub(super) trait LearnerMaster {
         link: LinkId,
         plan: SyncPlan,
         end: Zxid,
-        ctx: &mut Ctx<'_>,
+        ctx: &mut RoleCtx<'_>,
     ) -> Result<(), CloseReason> {
-        let with_snapshot = plan == SyncPlan::Snap;
-        let (name, max) = if with_snapshot {
-            ("snapshots", ctx.config.snapshot_syncs_max)
+        let (kind, name, max) = if plan == SyncPlan::Snap {
+            (
+                SyncKind::Snapshot,
+                "snapshots",
+                ctx.config.snapshot_syncs_max,
+            )
         } else {
-            ("transactions", ctx.config.diff_syncs_max)
+            (SyncKind::Log, "transactions", ctx.config.diff_syncs_max)
         };
         let links = self.links_mut();
-        let under_way = syncs_under_way(links, with_snapshot);
+        let under_way = syncs_under_way(links, kind);
         let learner = links.get_mut(&link).expect("the plan is for this learner");
         if learner.is_observer && under_way >= max {
             return Err(CloseReason::Throttled {
@@ -131,7 +134,7 @@ pub(super) trait LearnerMaster {
             });
         }
 
-        let line = format!("{learner} joins, and {}", plan.told(end));
+        let line = format!("{learner} joins, and {}", plan.describe(end));
         if learner.trailer.is_none() && matches!(plan, SyncPlan::Diff { .. }) {
             learner.deferred_log_line = Some(line);
         } else {
@@ -139,8 +142,8 @@ pub(super) trait LearnerMaster {
         }
 
         let (packet, after) = match plan {
-            SyncPlan::Diff { after } => (simple(PacketKind::DIFF, end), after),
-            SyncPlan::Trunc { to } => (simple(PacketKind::TRUNC, to), to),
+            SyncPlan::Diff { after } => (bare_packet(PacketKind::DIFF, end), after),
+            SyncPlan::Trunc { to } => (bare_packet(PacketKind::TRUNC, to), to),
             SyncPlan::Snap => {
                 learner.phase = Phase::Receiving;
                 learner.receiving = 1;
@@ -156,10 +159,10 @@ pub(super) trait LearnerMaster {
     /// The snapshot was sent. A fuzzy snapshot contains parts of later transactions, so a learner
     /// serving from that state could expose half of a multi. Those transactions therefore follow
     /// before NEWLEADER.
-    fn sent_snapshot(&mut self, link: LinkId, of: Zxid, ctx: &mut Ctx<'_>) {
+    fn on_snapshot_sent(&mut self, link: LinkId, of: Zxid, ctx: &mut RoleCtx<'_>) {
         let learner = self.links().get(&link);
         if learner.is_some_and(|learner| learner.phase == Phase::Receiving) {
-            self.sent(link, ctx.now);
+            self.on_transfer_sent(link, ctx.now);
             self.complete_sync(link, of, ctx);
         }
     }

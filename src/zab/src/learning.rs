@@ -7,7 +7,7 @@ use proto::quorum::QuorumPacket;
 
 use super::Txn;
 use super::errors::{Cause, HistoryError};
-use super::role::{Ctx, End};
+use super::role::{End, RoleCtx};
 
 pub(super) fn txn_of(packet: &QuorumPacket) -> Result<Txn, End> {
     match &packet.data {
@@ -21,7 +21,11 @@ pub(super) fn txn_of(packet: &QuorumPacket) -> Result<Txn, End> {
 
 /// Appends a transaction that continues the log. Duplicates are ignored: they may follow a fuzzy
 /// snapshot, or the leader may have lost track of what it sent to this learner.
-pub(super) fn take(txn: Txn, epoch: Epoch, ctx: &mut Ctx<'_>) -> Result<(), HistoryError> {
+pub(super) fn log_proposal(
+    txn: Txn,
+    epoch: Epoch,
+    ctx: &mut RoleCtx<'_>,
+) -> Result<(), HistoryError> {
     let log = ctx.disk.log();
     let last = log.last();
     let next = txn.zxid;
@@ -47,7 +51,7 @@ pub(super) fn take(txn: Txn, epoch: Epoch, ctx: &mut Ctx<'_>) -> Result<(), Hist
 pub(super) fn next_committed(
     committed: Zxid,
     zxid: Zxid,
-    ctx: &Ctx<'_>,
+    ctx: &RoleCtx<'_>,
 ) -> Result<Option<Zxid>, HistoryError> {
     if zxid <= committed {
         return Ok(None);
@@ -59,7 +63,7 @@ pub(super) fn next_committed(
     }
 }
 
-pub(super) fn commit(zxid: Zxid, ctx: &mut Ctx<'_>) -> Result<(), End> {
+pub(super) fn commit(zxid: Zxid, ctx: &mut RoleCtx<'_>) -> Result<(), End> {
     let horizon = next_committed(ctx.disk.committed(), zxid, ctx)?;
     if let Some(committed) = horizon {
         ctx.disk.commit(committed, ctx.out);
@@ -73,7 +77,7 @@ pub(super) fn activate(
     designated: ServerId,
     leader: ServerId,
     config: Option<Membership>,
-    ctx: &mut Ctx<'_>,
+    ctx: &mut RoleCtx<'_>,
 ) -> Result<(), End> {
     let Some(config) = config else {
         return End::look(Cause::ConfigNotProposed);
@@ -82,8 +86,8 @@ pub(super) fn activate(
         return Ok(());
     }
 
-    let changed_part = ctx.configs.commit(config, ctx.disk, ctx.out);
-    if changed_part || designated != leader {
+    let has_switched_observer_role = ctx.configs.commit(config, ctx.disk, ctx.out);
+    if has_switched_observer_role || designated != leader {
         Err(End::Designated(designated))
     } else {
         Ok(())

@@ -337,6 +337,14 @@ pub enum Output {
 // Each write makes several outputs. Moving a larger one is a call of `memmove`.
 const _: () = assert!(size_of::<Output>() <= 128);
 
+/// From where a learner gets what its log lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SyncKind {
+    /// DIFF or TRUNC.
+    Log,
+    Snapshot,
+}
+
 /// The form in which a leader sends committed transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HistoryForm {

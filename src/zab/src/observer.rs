@@ -7,8 +7,8 @@ use base::ids::{Epoch, LinkId, ServerId};
 use proto::quorum::{PacketKind, QuorumPacket};
 
 use crate::Txn;
-use crate::learning::{activate, commit, take, txn_of};
-use crate::role::{Ctx, End, handle_control_packet};
+use crate::learning::{activate, commit, log_proposal, txn_of};
+use crate::role::{End, RoleCtx, handle_control_packet};
 
 #[derive(Debug)]
 pub(super) struct Observer {
@@ -24,12 +24,12 @@ impl Observer {
         self.epoch
     }
 
-    pub(super) fn packet(
+    pub(super) fn on_packet(
         &self,
         leader: ServerId,
         link: LinkId,
         packet: QuorumPacket,
-        ctx: &mut Ctx<'_>,
+        ctx: &mut RoleCtx<'_>,
     ) -> Result<(), End> {
         match packet.kind {
             PacketKind::INFORM => inform(txn_of(&packet)?, self.epoch, ctx)?,
@@ -38,7 +38,7 @@ impl Observer {
 
                 let zxid = packet.zxid;
                 let txn = Txn { zxid, bytes };
-                let config = ctx.see(&txn);
+                let config = ctx.note_proposed_config(&txn);
                 inform(txn, self.epoch, ctx)?;
                 return activate(designated, leader, config, ctx);
             }
@@ -48,8 +48,8 @@ impl Observer {
     }
 }
 
-fn inform(txn: Txn, epoch: Epoch, ctx: &mut Ctx<'_>) -> Result<(), End> {
+fn inform(txn: Txn, epoch: Epoch, ctx: &mut RoleCtx<'_>) -> Result<(), End> {
     let zxid = txn.zxid;
-    take(txn, epoch, ctx)?;
+    log_proposal(txn, epoch, ctx)?;
     commit(zxid, ctx)
 }

@@ -21,7 +21,7 @@ use crate::learner_link::{
 };
 use crate::learner_master::LearnerMaster;
 use crate::proposals::Proposals;
-use crate::role::{Ctx, simple};
+use crate::role::{RoleCtx, bare_packet};
 use crate::{HistoryForm, LearnerStatus, Output, Txn, identity};
 
 #[derive(Debug)]
@@ -34,30 +34,30 @@ pub(super) struct ObserverMaster {
     /// All proposals above this zxid are in `recent`.
     recent_after: Zxid,
     /// Everything up to this zxid has been forwarded to live observers.
-    told: Zxid,
+    forwarded: Zxid,
     /// A committed reconfiguration that has not been forwarded yet, and its designated leader.
     activated: Option<(Zxid, ServerId)>,
     /// When to check the observers next. Checks run twice per tick.
     next_pass: PeerTime,
     /// `None` until an observer is live, and if this server has no lease to pass on.
     next_heartbeat: Option<PeerTime>,
-    anonymous: i64,
+    last_anonymous_id: i64,
 }
 
 impl ObserverMaster {
     /// Called when the follower starts serving.
-    pub(super) fn new(epoch: Epoch, ctx: &Ctx<'_>) -> ObserverMaster {
+    pub(super) fn new(epoch: Epoch, ctx: &RoleCtx<'_>) -> ObserverMaster {
         let last = ctx.disk.log().last();
         ObserverMaster {
             epoch,
             links: Links::new(),
             recent: Proposals::after(last),
             recent_after: last,
-            told: ctx.disk.committed(),
+            forwarded: ctx.disk.committed(),
             activated: None,
             next_pass: ctx.now + ctx.config.half_tick(),
             next_heartbeat: None,
-            anonymous: 0,
+            last_anonymous_id: 0,
         }
     }
 
@@ -66,7 +66,7 @@ impl ObserverMaster {
         next_heartbeat.fold(self.next_pass, PeerTime::min)
     }
 
-    pub(super) fn accepted(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
+    pub(super) fn on_accepted(&mut self, link: LinkId, ctx: &mut RoleCtx<'_>) {
         // Proposals from before the observer master started can only be read from the log.
         if ctx.disk.durable() < self.recent_after {
             ctx.out.push(Output::Close(link));
@@ -76,30 +76,30 @@ impl ObserverMaster {
     }
 
     /// Records a proposal from the leader that is being appended to the log.
-    pub(super) fn proposed(&mut self, txn: &Txn) {
+    pub(super) fn on_proposal(&mut self, txn: &Txn) {
         self.recent.propose(std::slice::from_ref(txn));
     }
 
     /// Forwards the committed transactions. Call after a commit or a completed log write.
     /// `activated` is the zxid of a reconfiguration that was just committed, and its designated
     /// leader.
-    pub(super) fn forward(&mut self, activated: Option<(Zxid, ServerId)>, ctx: &mut Ctx<'_>) {
+    pub(super) fn forward(&mut self, activated: Option<(Zxid, ServerId)>, ctx: &mut RoleCtx<'_>) {
         if let Some((at, _)) = activated {
             self.activated = activated;
             self.disconnect_stale_observers(at, ctx);
         }
 
         let durable = ctx.disk.durable();
-        self.tell(ctx);
-        self.recent.commit(self.told);
+        self.inform_live_observers(ctx);
+        self.recent.commit(self.forwarded);
         self.recent.forget(durable);
-        self.recent_after = self.recent_after.max(self.told.min(durable));
+        self.recent_after = self.recent_after.max(self.forwarded.min(durable));
     }
 
     /// Disconnects observers that would miss the configuration activated at this zxid: NEWLEADER
     /// gave them the old one, or they would get the transaction from the log, where it looks like
     /// any other.
-    fn disconnect_stale_observers(&mut self, activated: Zxid, ctx: &mut Ctx<'_>) {
+    fn disconnect_stale_observers(&mut self, activated: Zxid, ctx: &mut RoleCtx<'_>) {
         let is_in_log_alone = activated <= self.recent_after;
         let misses = |observer: &LearnerLink| {
             observer.is_pinged() && (is_in_log_alone || !observer.is_live())
@@ -109,13 +109,13 @@ impl ObserverMaster {
         }
     }
 
-    fn tell(&mut self, ctx: &mut Ctx<'_>) {
+    fn inform_live_observers(&mut self, ctx: &mut RoleCtx<'_>) {
         let up_to = ctx.disk.committed();
-        if up_to > self.told {
+        if up_to > self.forwarded {
             for link in links_where(&self.links, LearnerLink::is_live) {
-                self.inform(link, self.told, up_to, ctx);
+                self.inform(link, self.forwarded, up_to, ctx);
             }
-            self.told = up_to;
+            self.forwarded = up_to;
             self.activated.take_if(|(at, _)| *at <= up_to);
         }
     }
@@ -123,15 +123,15 @@ impl ObserverMaster {
     /// The leader responded to an observer's sync. The response is forwarded after everything
     /// committed so far and before any later commit: the observer may have pipelined more requests
     /// after the sync, and expects responses in order.
-    pub(super) fn answered(&self, link: LinkId, ctx: &mut Ctx<'_>) {
+    pub(super) fn respond_to_sync(&self, link: LinkId, ctx: &mut RoleCtx<'_>) {
         if self.links.contains_key(&link) {
-            ctx.send(link, simple(PacketKind::SYNC, Zxid::ZERO));
+            ctx.send(link, bare_packet(PacketKind::SYNC, Zxid::ZERO));
         }
     }
 
     /// Sends the transactions (after, up_to], reading from the log those that are no longer in
     /// memory.
-    fn inform(&mut self, link: LinkId, after: Zxid, up_to: Zxid, ctx: &mut Ctx<'_>) {
+    fn inform(&mut self, link: LinkId, after: Zxid, up_to: Zxid, ctx: &mut RoleCtx<'_>) {
         let Some(observer) = self.links.get_mut(&link) else {
             return;
         };
@@ -153,16 +153,16 @@ impl ObserverMaster {
         }
     }
 
-    pub(super) fn packet(&mut self, link: LinkId, packet: QuorumPacket, ctx: &mut Ctx<'_>) {
+    pub(super) fn on_packet(&mut self, link: LinkId, packet: QuorumPacket, ctx: &mut RoleCtx<'_>) {
         let Some(observer) = self.links.get_mut(&link) else {
             return;
         };
         observer.heard = ctx.now;
 
         let result = match observer.phase {
-            Phase::Connected => self.greeted(link, &packet, ctx),
-            Phase::Promising => self.promised(link, &packet, ctx),
-            Phase::Syncing { position, .. } => self.synced(link, position, &packet, ctx),
+            Phase::Connected => self.on_greeting(link, &packet, ctx),
+            Phase::Promising => self.on_ack_epoch(link, &packet, ctx),
+            Phase::Syncing { position, .. } => self.on_new_leader_ack(link, position, &packet, ctx),
             Phase::Live { .. } => match packet.kind {
                 PacketKind::REQUEST
                 | PacketKind::REVALIDATE
@@ -171,7 +171,7 @@ impl ObserverMaster {
                     let is_response = packet.kind == PacketKind::PING && packet.zxid != Zxid::NONE;
                     ctx.out.push(Output::Forwarded(link, packet));
                     if is_response {
-                        observer.responded(link, ctx);
+                        observer.on_ping_response(link, ctx);
                     }
                     Ok(())
                 }
@@ -189,11 +189,11 @@ impl ObserverMaster {
     }
 
     /// Sends all committed transactions that the observer lacks, then NEWLEADER.
-    fn promised(
+    fn on_ack_epoch(
         &mut self,
         link: LinkId,
         packet: &QuorumPacket,
-        ctx: &mut Ctx<'_>,
+        ctx: &mut RoleCtx<'_>,
     ) -> Result<(), CloseReason> {
         if packet.kind != PacketKind::ACKEPOCH {
             return Err(CloseReason::UnexpectedPacket {
@@ -203,7 +203,7 @@ impl ObserverMaster {
         }
 
         let zxid = packet.zxid;
-        let end = self.told;
+        let end = self.forwarded;
         let Some(observer) = self.links.get(&link) else {
             return Ok(());
         };
@@ -211,12 +211,12 @@ impl ObserverMaster {
         self.open_sync(link, plan, end, ctx)
     }
 
-    fn synced(
+    fn on_new_leader_ack(
         &mut self,
         link: LinkId,
         position: Zxid,
         packet: &QuorumPacket,
-        ctx: &mut Ctx<'_>,
+        ctx: &mut RoleCtx<'_>,
     ) -> Result<(), CloseReason> {
         if packet.kind != PacketKind::ACK || packet.zxid != Zxid::new(self.epoch, 0) {
             return Err(CloseReason::UnexpectedPacket {
@@ -239,12 +239,12 @@ impl ObserverMaster {
             };
         }
 
-        self.inform(link, position, self.told, ctx);
+        self.inform(link, position, self.forwarded, ctx);
         Ok(())
     }
 
-    pub(super) fn tick(&mut self, ctx: &mut Ctx<'_>) {
-        self.heartbeat(ctx);
+    pub(super) fn tick(&mut self, ctx: &mut RoleCtx<'_>) {
+        self.send_heartbeat_if_due(ctx);
 
         if ctx.now < self.next_pass {
             return;
@@ -259,7 +259,7 @@ impl ObserverMaster {
     }
 
     /// Passes this server's lease on to the observers. See [`crate::heartbeat`].
-    fn heartbeat(&mut self, ctx: &mut Ctx<'_>) {
+    fn send_heartbeat_if_due(&mut self, ctx: &mut RoleCtx<'_>) {
         if self.next_heartbeat.is_some_and(|at| at <= ctx.now)
             && let Some(heartbeat) = ctx.config.heartbeat
         {
@@ -269,9 +269,9 @@ impl ObserverMaster {
         }
     }
 
-    fn ping(&mut self, whom: impl Fn(&LearnerLink) -> bool, ctx: &mut Ctx<'_>) {
+    fn ping(&mut self, whom: impl Fn(&LearnerLink) -> bool, ctx: &mut RoleCtx<'_>) {
         for (link, observer) in self.links.iter_mut().filter(|(_, observer)| whom(observer)) {
-            observer.ping(*link, self.told, ctx);
+            observer.ping(*link, self.forwarded, ctx);
         }
     }
 }
@@ -288,7 +288,7 @@ impl LearnerMaster for ObserverMaster {
     fn learners(&self) -> Vec<LearnerStatus> {
         let all = self.links.iter().map(|(link, observer)| LearnerStatus {
             is_observer: true,
-            ..observer.status(*link, self.told)
+            ..observer.status(*link, self.forwarded)
         });
         all.collect()
     }
@@ -301,11 +301,11 @@ impl LearnerMaster for ObserverMaster {
         self.links.remove(&link);
     }
 
-    fn greeted(
+    fn on_greeting(
         &mut self,
         link: LinkId,
         packet: &QuorumPacket,
-        ctx: &mut Ctx<'_>,
+        ctx: &mut RoleCtx<'_>,
     ) -> Result<(), CloseReason> {
         if packet.kind != PacketKind::OBSERVERINFO {
             return Err(CloseReason::NoObserver(packet.kind));
@@ -318,8 +318,8 @@ impl LearnerMaster for ObserverMaster {
                 info.serverid
             }
             None => {
-                self.anonymous -= 1;
-                ServerId(self.anonymous)
+                self.last_anonymous_id -= 1;
+                ServerId(self.last_anonymous_id)
             }
         };
 
@@ -333,12 +333,12 @@ impl LearnerMaster for ObserverMaster {
         Ok(())
     }
 
-    fn complete_sync(&mut self, link: LinkId, after: Zxid, ctx: &mut Ctx<'_>) {
+    fn complete_sync(&mut self, link: LinkId, after: Zxid, ctx: &mut RoleCtx<'_>) {
         let Some(observer) = self.links.get_mut(&link) else {
             return;
         };
 
-        let end = self.told;
+        let end = self.forwarded;
         let form = HistoryForm::Committed;
         let from_memory =
             observer.send_from_log(link, after, self.recent_after.min(end), form, ctx);
@@ -349,12 +349,15 @@ impl LearnerMaster for ObserverMaster {
         // Java observers activate this configuration. One that is only proposed follows when it is
         // committed.
         let config = ctx.configs.committed();
-        ctx.send(link, observer.new_leader(self.epoch, config, end, ctx.disk));
+        ctx.send(
+            link,
+            observer.prepare_new_leader(self.epoch, config, end, ctx.disk),
+        );
     }
 
-    fn sent(&mut self, link: LinkId, now: PeerTime) {
+    fn on_transfer_sent(&mut self, link: LinkId, now: PeerTime) {
         if let Some(observer) = self.links.get_mut(&link) {
-            observer.sent(now);
+            observer.on_transfer_sent(now);
         }
     }
 }

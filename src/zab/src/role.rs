@@ -9,7 +9,7 @@ use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
 use proto::txn::{SetDataTxn, TxnHeader};
 
-use crate::configs::Configs;
+use crate::configs::PeerMemberships;
 use crate::disk::Disk;
 use crate::errors::Cause;
 use crate::heartbeat::FailureDetector;
@@ -17,17 +17,21 @@ use crate::learner_link::LearnerLink;
 use crate::sync_plan::{SyncPlan, fork_point, plan_sync};
 use crate::{HistoryForm, Output, PeerConfig, Txn};
 
+/// What ACKEPOCH reports in place of the current epoch, if the learner had accepted the proposed
+/// epoch before.
+pub(super) const ALREADY_ACCEPTED: i32 = -1;
+
 /// The peer's state that outlives roles, lent to the current role for one step.
-pub(super) struct Ctx<'a> {
+pub(super) struct RoleCtx<'a> {
     pub(super) now: PeerTime,
     pub(super) config: &'a PeerConfig,
     pub(super) disk: &'a mut Disk,
-    pub(super) configs: &'a mut Configs,
+    pub(super) configs: &'a mut PeerMemberships,
     pub(super) detector: &'a mut FailureDetector,
     pub(super) out: &'a mut Vec<Output>,
 }
 
-impl Ctx<'_> {
+impl RoleCtx<'_> {
     pub(super) fn send(&mut self, link: LinkId, packet: QuorumPacket) {
         self.out.push(Output::Send(link, packet));
     }
@@ -41,7 +45,7 @@ impl Ctx<'_> {
             HistoryForm::Inform => self.send(link, with_txn(PacketKind::INFORM, txn)),
             HistoryForm::Committed => {
                 self.send(link, with_txn(PacketKind::PROPOSAL, txn));
-                self.send(link, simple(PacketKind::COMMIT, txn.zxid));
+                self.send(link, bare_packet(PacketKind::COMMIT, txn.zxid));
             }
         }
     }
@@ -87,9 +91,10 @@ impl Ctx<'_> {
 
     /// If the transaction proposes a configuration, returns that configuration and records it as
     /// the last seen.
-    pub(super) fn see(&mut self, txn: &Txn) -> Option<Membership> {
+    pub(super) fn note_proposed_config(&mut self, txn: &Txn) -> Option<Membership> {
         let config = reconfig_of(txn)?;
-        self.configs.see(config.clone(), self.disk, self.out);
+        self.configs
+            .store_proposed(config.clone(), self.disk, self.out);
         Some(config)
     }
 }
@@ -163,7 +168,7 @@ pub(super) fn packet_out_of_place<T>(packet: &QuorumPacket, doing: &'static str)
     End::look(Cause::UnexpectedPacket { kind, doing })
 }
 
-pub(super) fn simple(kind: PacketKind, zxid: Zxid) -> QuorumPacket {
+pub(super) fn bare_packet(kind: PacketKind, zxid: Zxid) -> QuorumPacket {
     QuorumPacket::new(kind, zxid)
 }
 
@@ -193,7 +198,7 @@ pub(super) fn membership(text: &[u8]) -> Option<Membership> {
 pub(super) fn handle_control_packet(
     link: LinkId,
     packet: QuorumPacket,
-    ctx: &mut Ctx<'_>,
+    ctx: &mut RoleCtx<'_>,
 ) -> Result<(), End> {
     match packet.kind {
         PacketKind::PING => ctx.out.push(Output::AnswerPing(link, packet.zxid)),

@@ -28,7 +28,7 @@ pub(crate) enum SyncPlan {
 
 impl SyncPlan {
     /// Describes the plan for a log message.
-    pub(crate) fn told(self, end: Zxid) -> String {
+    pub(crate) fn describe(self, end: Zxid) -> String {
         match self {
             SyncPlan::Diff { after } if after == end => format!("is up to date at zxid {end}"),
             SyncPlan::Diff { after } => format!("gets a DIFF after zxid {after}, up to {end}"),
@@ -41,7 +41,7 @@ impl SyncPlan {
 /// Only the part of `log` up to `end` counts. Later entries are sent as proposals. A learner that
 /// lacks more than `history_max` transactions gets a snapshot.
 pub(crate) fn plan_sync(learner: Zxid, log: &LogShape, end: Zxid, history_max: u64) -> SyncPlan {
-    let plan = place(learner, log, end);
+    let plan = plan_by_position(learner, log, end);
     let after = match plan {
         SyncPlan::Diff { after } => after,
         SyncPlan::Trunc { to } => to,
@@ -64,7 +64,7 @@ pub fn fork_point(learner: Zxid, log: &LogShape, end: Zxid) -> Option<Zxid> {
     (log.base() < floor && has_tail).then_some(floor)
 }
 
-fn place(learner: Zxid, log: &LogShape, end: Zxid) -> SyncPlan {
+fn plan_by_position(learner: Zxid, log: &LogShape, end: Zxid) -> SyncPlan {
     if learner < log.base() {
         return SyncPlan::Snap;
     }

@@ -37,11 +37,13 @@ pub fn position(epoch: Epoch, acked: Zxid, committed: Zxid) -> Zxid {
     history(epoch, acked.min(committed))
 }
 
-/// Whether a member has lost its vote, because a witness has recorded a later position for that
-/// member. A witness is believed only up to its own history, so the best history of all is never
-/// stale.
-pub fn is_stale(history: Zxid, position: Option<&Zxid>, history_of_witness: Zxid) -> bool {
-    position.is_some_and(|position| history < history_of_witness.min(*position))
+/// Whether a member's `history` ends before the `position` that another member, the informant, has
+/// recorded for that member. The member has then lost transactions that it had acknowledged, and
+/// loses its vote.
+///
+/// An informant is believed only up to its own history, so the best history of all is never stale.
+pub fn is_stale(history: Zxid, position: Option<&Zxid>, history_of_informant: Zxid) -> bool {
+    position.is_some_and(|position| history < history_of_informant.min(*position))
 }
 
 /// Orders the histories in an election with lost voters. `end` is a voter's [`history`], but for a
@@ -52,19 +54,19 @@ pub fn rank(end: Zxid, is_copy: bool, server: ServerId) -> impl Ord {
 
 /// A vote received from another server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Received {
+pub struct ReceivedVote {
     pub vote: Vote,
     pub state: PeerState,
     /// 0 if the notification has no version field.
     pub version: i32,
 }
 
-impl Received {
+impl ReceivedVote {
     /// Whether both support the same leader. For servers that have a leader, zxid and round are not
     /// compared: they come from the election that found the leader, or from what the server heard
     /// later (ZOOKEEPER-1805). Servers that send no version do not update the epoch of their vote
     /// either (ZOOKEEPER-1732).
-    pub(crate) fn agrees_with(&self, other: &Received) -> bool {
+    pub(crate) fn agrees_with(&self, other: &ReceivedVote) -> bool {
         if self.state == PeerState::Looking || other.state == PeerState::Looking {
             return self.vote == other.vote;
         }
@@ -111,7 +113,7 @@ mod tests {
 
     #[test]
     fn what_counts_as_the_same_vote() {
-        let received = |state, version, round, zxid, peer_epoch, leader| Received {
+        let received = |state, version, round, zxid, peer_epoch, leader| ReceivedVote {
             vote: Vote {
                 round,
                 ..vote(peer_epoch, zxid, leader)

@@ -39,7 +39,7 @@ pub enum MemberStanding {
     #[default]
     Intact,
     /// The data is of unknown age and origin: it has no record, or was restored or salvaged. The
-    /// member votes as in ZooKeeper, until another member says that it has had data.
+    /// member votes as in ZooKeeper, until an informant says that the member has had data.
     Imported,
     /// Like `Imported`, but the files are known to be a copy of this ensemble's history: they are
     /// older than what the member had, or their log was cut.
@@ -61,7 +61,7 @@ pub enum Loss {
     Imported,
     /// A copy that the member itself has found to be old.
     SetBack(EnsembleId),
-    /// A copy that another member has shown to be old.
+    /// A copy that an informant has shown to be old.
     Stale(EnsembleId),
 }
 
@@ -170,8 +170,8 @@ impl MemberStanding {
     }
 
     /// The member learns that it may lack what it has acknowledged. It is empty or of unknown age,
-    /// and another member says that it has had data. Or it takes a snapshot that ends before its
-    /// log, or starts without an epoch under `db.autocreate=false`.
+    /// and an informant says that it has had data. Or it takes a snapshot that ends before its log, or
+    /// starts without an epoch under `db.autocreate=false`.
     #[must_use]
     pub fn lost(self) -> Self {
         Self::Lost(match self {
@@ -182,7 +182,7 @@ impl MemberStanding {
         })
     }
 
-    /// Another member shows that this one has acknowledged more than its history has. Without an
+    /// An informant shows that the member has acknowledged more than its history has. Without an
     /// identity nobody could tell whose history the files are a copy of.
     #[must_use]
     pub fn stale(self, identity: Option<EnsembleId>) -> Self {

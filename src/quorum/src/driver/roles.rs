@@ -52,7 +52,7 @@ impl QuorumPeer {
     /// than its own log.
     fn apply_committed(&self) {
         // A checkpoint could use up the disk space needed for the leader's snapshot.
-        if self.core.lock().peer.is_outgrown() {
+        if self.core.lock().peer.is_log_out_of_space() {
             return;
         }
         let committed = self.records.epochs.read(Epochs::committed);

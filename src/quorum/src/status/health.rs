@@ -11,7 +11,7 @@ use base::ids::ServerId;
 use proto::additions::identity::ClientAddresses;
 use telemetry::alarms::AlarmKind;
 use zab::quorum::Quorum;
-use zab::{Peer, Status};
+use zab::{Peer, Status, SyncKind};
 
 use crate::QuorumPeer;
 use crate::recovery::{HistoryReport, join_command, written_at};
@@ -77,7 +77,9 @@ impl QuorumPeer {
                 let learners = peer.learners().into_iter();
                 let behind = learners.filter(|learner| !learner.is_synced);
                 let behind: Vec<_> = behind.filter_map(|learner| learner.server).collect();
-                let is_sending = peer.syncs_under_way(true) + peer.syncs_under_way(false) > 0;
+                let is_sending = peer.syncs_under_way(SyncKind::Snapshot)
+                    + peer.syncs_under_way(SyncKind::Log)
+                    > 0;
                 is_sending.then(|| format!("with {}, as the source", names(&behind)))
             }
             // The leader has not accepted a connection.

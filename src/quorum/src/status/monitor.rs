@@ -7,7 +7,7 @@ use std::time::Instant;
 use base::ids::{Epoch, ServerId};
 use base::time::AsMillis;
 use context::Context;
-use zab::{Peer, Status};
+use zab::{Peer, Status, SyncKind};
 
 use super::events::Recorder;
 
@@ -15,7 +15,7 @@ use super::events::Recorder;
 pub(crate) struct Monitor {
     pub(super) context: Arc<Context>,
     pub recorder: Recorder,
-    /// The last value of [`Peer::deserted`].
+    /// The last value of [`Peer::aborted_leaderships`].
     deserted: u64,
     /// When this server started looking for a leader. `None` in any other role.
     looking: Option<Instant>,
@@ -51,7 +51,8 @@ impl Monitor {
             metrics.election_time.record(since.elapsed().millis_i64());
         }
 
-        let newly = peer.deserted() - std::mem::replace(&mut self.deserted, peer.deserted());
+        let newly = peer.aborted_leaderships()
+            - std::mem::replace(&mut self.deserted, peer.aborted_leaderships());
         metrics.quit_leading_due_to_disloyal_voter.add(newly);
     }
 
@@ -89,14 +90,14 @@ impl Monitor {
     pub(crate) fn count_diff(&self, peer: &Peer) {
         let metrics = &self.context.stats.metrics;
         metrics.diff_count.increment();
-        let under_way = peer.syncs_under_way(false);
+        let under_way = peer.syncs_under_way(SyncKind::Log);
         metrics.inflight_diff_count.record(under_way as i64);
     }
 
     pub(crate) fn count_snapshot(&self, peer: &Peer) {
         let metrics = &self.context.stats.metrics;
         metrics.snap_count.increment();
-        let under_way = peer.syncs_under_way(true);
+        let under_way = peer.syncs_under_way(SyncKind::Snapshot);
         metrics.inflight_snap_count.record(under_way as i64);
     }
 

@@ -12,7 +12,7 @@ use base::ids::{ServerId, Zxid};
 use base::time::PeerTime;
 use proto::additions::trailer::MemberSummary;
 
-use super::{ABSTENTION_TIMEOUT, Counting, Election, ElectionCtx, Round, Winner};
+use super::{ABSTENTION_TIMEOUT, Election, ElectionCtx, QuorumRule, Round, Winner};
 
 use crate::ballot::Ballot;
 use crate::vote::{self, Vote};
@@ -52,14 +52,14 @@ impl Election {
             return None;
         }
 
-        let has_intact_quorum = self.configs.enough(|voter| others.is_intact(voter));
-        let counting = if has_intact_quorum {
+        let has_intact_quorum = self.configs.is_quorum(|voter| others.is_intact(voter));
+        let quorum_rule = if has_intact_quorum {
             // A voter that does not defer may have taken writes since a restore, which the copy
             // would displace.
             if !others.all_intact_defer() {
                 return None;
             }
-            Counting::IntactVoters
+            QuorumRule::IntactVoters
         } else {
             // Without an intact quorum, any absent voter may be the only one that has kept a
             // committed write (P2).
@@ -67,13 +67,13 @@ impl Election {
             if !self.configs.voters().into_iter().all(is_present) {
                 return None;
             }
-            Counting::AllVoters
+            QuorumRule::AllVoters
         };
 
-        // Discovery waits for the promises that `counting` demands. `is_lossless` only decides
+        // Discovery waits for the promises that `quorum_rule` demands. `is_lossless` only decides
         // whether the members raise the alarm `data_may_be_lost`.
         Some(Winner {
-            counting,
+            quorum_rule,
             is_lossless: !self.is_quorum_lost(round),
             vote: Vote {
                 leader: id,
@@ -91,7 +91,7 @@ impl Election {
         round.deferral = match before {
             _ if !self.expects_invitation(round, ctx) => Deferral::None,
             Deferral::Expired => before,
-            _ if !self.configs.enough(votes) => Deferral::Unlimited,
+            _ if !self.configs.is_quorum(votes) => Deferral::Unlimited,
             Deferral::None | Deferral::Unlimited => Deferral::Until(ctx.now + ABSTENTION_TIMEOUT),
             Deferral::Until(due) if ctx.now < due => before,
             Deferral::Until(_) => Deferral::Expired,
@@ -99,8 +99,8 @@ impl Election {
 
         if round.deferral.is_waiting() != before.is_waiting() {
             round.keep_asking(ctx.now);
-            self.propose(round, ctx);
-            self.settle_if_enough(round, ctx);
+            self.broadcast_proposal(round, ctx);
+            self.settle_if_supported(round, ctx);
         }
     }
 
@@ -109,7 +109,7 @@ impl Election {
     fn best_copy(&self, round: &Round, ctx: &ElectionCtx<'_>) -> Option<ServerId> {
         let others = round.others.reports.iter();
         let all = others
-            .map(|(voter, (_, said))| (*voter, said.sender()))
+            .map(|(voter, (_, message))| (*voter, message.sender()))
             .chain([(self.settings.id, ctx.own.as_ref())]);
         let (best, copy) = all
             .clone()
@@ -154,10 +154,10 @@ fn is_comparable(copy: &MemberSummary, other: &MemberSummary) -> bool {
 }
 
 /// Where a voter's history or copy ends.
-pub(super) fn end(trailer: &MemberSummary) -> Zxid {
+pub(super) fn history_end(trailer: &MemberSummary) -> Zxid {
     trailer.copy_end.or(trailer.history).unwrap_or_default()
 }
 
 pub(super) fn rank(server: ServerId, trailer: &MemberSummary) -> impl Ord + use<> {
-    vote::rank(end(trailer), has_copy(trailer), server)
+    vote::rank(history_end(trailer), has_copy(trailer), server)
 }

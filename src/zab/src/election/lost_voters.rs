@@ -2,7 +2,7 @@
 //! not.
 //!
 //! Such a voter may have acknowledged what only an absent voter still has. So the others need a
-//! quorum among themselves, with the two exceptions in [`Counting`]. Only the winning candidate
+//! quorum among themselves, with the two exceptions in [`QuorumRule`]. Only the winning candidate
 //! decides on an exception. Its notifications then invite the others to follow without a quorum,
 //! and discovery checks the same condition again.
 //!
@@ -21,14 +21,14 @@ use base::ids::ServerId;
 use proto::additions::trailer::MemberSummary;
 use proto::election::PeerState;
 
-use super::copies::{end, has_copy, rank};
+use super::copies::{has_copy, history_end, rank};
 use super::{Election, ElectionCtx, Phase, Round, Winner, looking, supporters};
 
-use crate::ballot::{Ballot, Report};
+use crate::ballot::{Ballot, ElectionMessage};
 
 /// The voters that must support a new leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Counting {
+pub(crate) enum QuorumRule {
     /// A quorum of voters that have their data. A leader from a copy is not one of them.
     IntactVoters,
     /// Every voter, with or without data. The leader then has the best history that is left.
@@ -37,11 +37,11 @@ pub(crate) enum Counting {
     AnyQuorum,
 }
 
-impl Counting {
+impl QuorumRule {
     /// Whether discovery counts a learner. "All voters" includes those of a proposed configuration,
     /// which connect as observers if they have missed the proposal.
     pub(crate) fn includes(self, is_observer: bool) -> bool {
-        !is_observer || self == Counting::AllVoters
+        !is_observer || self == QuorumRule::AllVoters
     }
 }
 
@@ -58,9 +58,9 @@ pub(super) enum VoterData {
 #[derive(Debug, Default)]
 pub(super) struct LookingVoters {
     /// Each voter's last notification.
-    pub(super) reports: BTreeMap<ServerId, (VoterData, Report)>,
+    pub(super) reports: BTreeMap<ServerId, (VoterData, ElectionMessage)>,
     /// The round in which each other voter was last told that this server is present.
-    told: BTreeMap<ServerId, i64>,
+    presence_reported: BTreeMap<ServerId, i64>,
 }
 
 impl LookingVoters {
@@ -77,14 +77,14 @@ impl LookingVoters {
     /// Whether another voter is LOOKING, and proposes no leader.
     pub(super) fn names_nobody(&self, voter: ServerId) -> bool {
         let report = self.reports.get(&voter);
-        report.is_some_and(|(_, said)| said.ballot.candidate().is_none())
+        report.is_some_and(|(_, message)| message.ballot.candidate().is_none())
     }
 
     /// Whether every intact voter defers to a copy, or takes itself for an observer.
     pub(super) fn all_intact_defer(&self) -> bool {
-        self.reports.values().all(|(data, said)| {
+        self.reports.values().all(|(data, message)| {
             *data != VoterData::Intact
-                || matches!(said.ballot, Ballot::Deferred { .. } | Ballot::Observer)
+                || matches!(message.ballot, Ballot::Deferred { .. } | Ballot::Observer)
         })
     }
 
@@ -105,7 +105,7 @@ impl Election {
         let (Phase::Settled(decision) | Phase::Waiting(Some(decision))) = &self.phase else {
             return false;
         };
-        decision.counting == Counting::AllVoters && !decision.is_lossless
+        decision.quorum_rule == QuorumRule::AllVoters && !decision.is_lossless
     }
 
     /// Whether the lost voters alone, which may include this server, may have committed a write.
@@ -119,16 +119,16 @@ impl Election {
     }
 
     /// How the last election was decided.
-    pub(crate) fn counting(&self) -> Counting {
+    pub(crate) fn quorum_rule(&self) -> QuorumRule {
         self.decision()
-            .map_or(Counting::IntactVoters, |decision| decision.counting)
+            .map_or(QuorumRule::IntactVoters, |decision| decision.quorum_rule)
     }
 
     /// Tells all voters, unasked, which leader this server has.
     pub(crate) fn announce(&self, ctx: &mut ElectionCtx<'_>) {
         let voters = self.configs.voters().into_iter();
         for voter in voters.filter(|voter| *voter != self.settings.id) {
-            self.tell_leader(voter, ctx);
+            self.send_leader(voter, ctx);
         }
     }
 
@@ -145,21 +145,21 @@ impl Election {
 
     /// Notes what a voter reports about its data. Returns whether that changes the voter's
     /// [`VoterData`].
-    pub(super) fn note_report(
+    pub(super) fn update_looking_voter(
         &self,
         round: &mut Round,
         from: ServerId,
-        said: &Report,
+        message: &ElectionMessage,
         ctx: &ElectionCtx<'_>,
     ) -> bool {
         let own = ctx.own.as_ref();
         let reports = &mut round.others.reports;
-        if said.state != PeerState::Looking {
+        if message.state != PeerState::Looking {
             return reports.remove(&from).is_some();
         }
 
-        let theirs = said.sender();
-        let data = if !self.counts_as_lost(from, said, own) {
+        let theirs = message.sender();
+        let data = if !self.counts_as_lost(from, message, own) {
             VoterData::Intact
         } else if theirs.is_some_and(|theirs| self.may_be_ahead(from, theirs, own)) {
             VoterData::LostMaybeAhead
@@ -167,34 +167,39 @@ impl Election {
             VoterData::Lost
         };
 
-        let before = reports.insert(from, (data, said.clone()));
+        let before = reports.insert(from, (data, message.clone()));
         before.is_none_or(|(before, _)| before != data)
     }
 
     /// Whether a LOOKING server says that it is lost, or is empty and has had data.
-    fn counts_as_lost(&self, from: ServerId, said: &Report, own: Option<&MemberSummary>) -> bool {
-        let is_empty = said.sender().is_some_and(|theirs| theirs.is_empty);
+    fn counts_as_lost(
+        &self,
+        from: ServerId,
+        message: &ElectionMessage,
+        own: Option<&MemberSummary>,
+    ) -> bool {
+        let is_empty = message.sender().is_some_and(|theirs| theirs.is_empty);
         let had_data = own.is_some_and(|own| own.record.had_data.contains(&from));
-        said.ballot.is_lost() || (is_empty && had_data)
+        message.ballot.is_lost() || (is_empty && had_data)
     }
 
     /// A voter that has lost data takes no part in the rounds, but has to be known to be present.
     /// One with a copy also has to hear from all others. Responding once for each round cannot
     /// start an endless exchange.
-    pub(super) fn must_report_presence(
+    pub(super) fn claim_presence_reply(
         &self,
         round: &mut Round,
         from: ServerId,
-        said: &Report,
+        message: &ElectionMessage,
     ) -> bool {
-        let their_round = said.round;
-        let has_copy = said.sender().is_some_and(has_copy);
-        let is_only_this_lost = round.initial.is_lost() && !said.ballot.is_lost();
+        let their_round = message.round;
+        let has_copy = message.sender().is_some_and(has_copy);
+        let is_only_this_lost = round.initial.is_lost() && !message.ballot.is_lost();
         if !has_copy && !is_only_this_lost {
             return false;
         }
 
-        round.others.told.insert(from, their_round) != Some(their_round)
+        round.others.presence_reported.insert(from, their_round) != Some(their_round)
     }
 
     /// Discards any vote that was cast by or for a voter before its loss was known.
@@ -202,12 +207,12 @@ impl Election {
         &mut self,
         round: &mut Round,
         from: ServerId,
-        said: &Report,
+        message: &ElectionMessage,
         ctx: &mut ElectionCtx<'_>,
     ) {
-        if !said.ballot.is_lost() {
+        if !message.ballot.is_lost() {
             // The voter does not know yet, and learns of the loss from any notification.
-            self.tell_proposal(from, round, ctx);
+            self.send_proposal(from, round, ctx);
         }
 
         round.received.remove(&from);
@@ -218,7 +223,7 @@ impl Election {
         }
 
         round.keep_asking(ctx.now);
-        self.settle_if_enough(round, ctx);
+        self.settle_if_supported(round, ctx);
     }
 
     /// Whether a voter's files may be newer than this server's, although they give that voter no
@@ -239,11 +244,12 @@ impl Election {
 
         // Interim stores are empty.
         let reached = theirs.record.reached.get(&from).copied();
-        theirs.record.standing.is_of_unknown_age() || (theirs.is_empty && reached > Some(end(own)))
+        theirs.record.standing.is_of_unknown_age()
+            || (theirs.is_empty && reached > Some(history_end(own)))
     }
 
     /// The rule by which the proposal has enough support, if any.
-    pub(super) fn support(&self, round: &Round, ctx: &ElectionCtx<'_>) -> Option<Counting> {
+    pub(super) fn winning_rule(&self, round: &Round, ctx: &ElectionCtx<'_>) -> Option<QuorumRule> {
         let vote = round.proposal?;
         let proposal = looking(vote);
         let agrees = supporters(&round.received, &proposal);
@@ -258,34 +264,34 @@ impl Election {
 
         if can_lead && is_recovering {
             self.configs
-                .enough(is_present)
-                .then_some(Counting::AnyQuorum)
-        } else if self.configs.enough(&agrees) {
-            Some(Counting::IntactVoters)
+                .is_quorum(is_present)
+                .then_some(QuorumRule::AnyQuorum)
+        } else if self.configs.is_quorum(&agrees) {
+            Some(QuorumRule::IntactVoters)
         } else {
             // A better copy leads by itself. Only an operator can tell whether imported or damaged
             // data is better.
             let has_all = can_lead
                 && !round.others.may_be_ahead()
                 && self.configs.voters().into_iter().all(is_present);
-            has_all.then_some(Counting::AllVoters)
+            has_all.then_some(QuorumRule::AllVoters)
         }
     }
 }
 
 /// The winner, if the notification comes from a leader that invites servers to follow without a
 /// quorum of votes.
-pub(super) fn invitation(from: ServerId, said: &Report) -> Option<Winner> {
-    let trailer = said.trailer.as_ref()?;
-    let leads = said.state == PeerState::Leading && said.ballot.candidate() == Some(from);
-    let counting = if trailer.sender.record.is_recovering {
-        Counting::AnyQuorum
+pub(super) fn invitation(from: ServerId, message: &ElectionMessage) -> Option<Winner> {
+    let trailer = message.trailer.as_ref()?;
+    let leads = message.state == PeerState::Leading && message.ballot.candidate() == Some(from);
+    let quorum_rule = if trailer.sender.record.is_recovering {
+        QuorumRule::AnyQuorum
     } else {
-        Counting::AllVoters
+        QuorumRule::AllVoters
     };
     (leads && trailer.counts_lost_voters).then_some(Winner {
-        vote: said.ballot.vote()?,
-        counting,
+        vote: message.ballot.vote()?,
+        quorum_rule,
         is_lossless: trailer.is_lossless,
     })
 }

@@ -29,7 +29,7 @@ use base::ids::{Epoch, ServerId, Zxid};
 use base::time::{AsMillis, PeerTime};
 use bytes::Bytes;
 use copies::Deferral;
-pub(crate) use lost_voters::Counting;
+pub(crate) use lost_voters::QuorumRule;
 use lost_voters::{LookingVoters, invitation};
 use proto::additions::standing::{Lead, MemberStanding};
 use proto::additions::trailer::{MemberSummary, NotificationTrailer};
@@ -37,9 +37,9 @@ use proto::election::{Notification, PeerState};
 use proto::membership::{Membership, Role};
 use yielding::Yielding;
 
-use crate::ballot::{Ballot, Report};
+use crate::ballot::{Ballot, ElectionMessage};
 use crate::quorum::Quorum;
-use crate::vote::{Received, Vote};
+use crate::vote::{ReceivedVote, Vote};
 use crate::{Output, Status};
 
 /// No voter tells an observer that an election has ended. So an observer that has lost its leader
@@ -123,7 +123,7 @@ pub enum Outcome {
     /// The election is over.
     Decided(Status),
     /// Another server has a newer configuration, and reconfiguration is enabled. The notification
-    /// had no other effect. Call [`Election::set_configs`], then [`Election::look`] if the members
+    /// had no other effect. Call [`Election::set_configs`], then [`Election::look_for_leader`] if the members
     /// changed, and pass the notification in again.
     NewerConfig(Membership),
 }
@@ -131,13 +131,13 @@ pub enum Outcome {
 #[derive(Debug)]
 pub struct Election {
     settings: ElectionSettings,
-    configs: Configs,
+    configs: ElectionMemberships,
     /// This server's credentials when its process started.
     at_start: Candidacy,
     /// The round number (logical clock). Incremented for each election, and raised to match other
     /// servers' rounds. Not persisted.
     clock: i64,
-    /// The vote that won this server's last election. [`Election::joined`] updates the epoch. The
+    /// The vote that won this server's last election. [`Election::on_serving`] updates the epoch. The
     /// vote outlives the [`Decision`], because non-voters are answered with it in every phase.
     vote: Option<Vote>,
     /// For how long this server is no candidate in its next election.
@@ -158,7 +158,7 @@ enum Phase {
 #[derive(Clone, Copy, Debug)]
 struct Winner {
     vote: Vote,
-    counting: Counting,
+    quorum_rule: QuorumRule,
     /// The voters that have lost data are no quorum, so every committed write has survived.
     is_lossless: bool,
 }
@@ -168,7 +168,7 @@ struct Winner {
 struct Decision {
     /// Whether this server leads, follows or observes.
     state: PeerState,
-    counting: Counting,
+    quorum_rule: QuorumRule,
     /// See [`Winner::is_lossless`].
     is_lossless: bool,
     /// The servers that agreed with the winning vote.
@@ -185,7 +185,7 @@ impl Decision {
     fn without_election(status: Status) -> Decision {
         Decision {
             state: peer_state(status),
-            counting: Counting::IntactVoters,
+            quorum_rule: QuorumRule::IntactVoters,
             is_lossless: true,
             supporters: BTreeSet::new(),
             has_lost_voters: false,
@@ -196,7 +196,7 @@ impl Decision {
 
 /// The configurations that decide the election.
 #[derive(Debug)]
-struct Configs {
+struct ElectionMemberships {
     committed: Membership,
     /// The committed configuration as text, sent with each notification.
     text: Bytes,
@@ -205,10 +205,10 @@ struct Configs {
     quorums: Vec<Quorum>,
 }
 
-impl Configs {
-    fn new(committed: &Membership, last_seen: Option<&Membership>) -> Configs {
+impl ElectionMemberships {
+    fn new(committed: &Membership, last_seen: Option<&Membership>) -> ElectionMemberships {
         let newer = last_seen.filter(|seen| seen.version > committed.version);
-        Configs {
+        ElectionMemberships {
             committed: committed.clone(),
             text: committed.to_string().into(),
             quorums: std::iter::once(committed)
@@ -230,7 +230,7 @@ impl Configs {
         voters
     }
 
-    fn enough(&self, agrees: impl Fn(ServerId) -> bool) -> bool {
+    fn is_quorum(&self, agrees: impl Fn(ServerId) -> bool) -> bool {
         self.quorums.iter().all(|quorum| quorum.met(&agrees))
     }
 
@@ -260,9 +260,9 @@ struct Round {
     /// The best vote of the current round. A lost server adopts none.
     proposal: Option<Vote>,
     /// Votes of the current round, from servers in any state.
-    received: BTreeMap<ServerId, Received>,
+    received: BTreeMap<ServerId, ReceivedVote>,
     /// The last notification of each server that has a leader.
-    established: BTreeMap<ServerId, Received>,
+    established: BTreeMap<ServerId, ReceivedVote>,
     /// The leader that this server lost before this election. The election does not wait for its
     /// vote.
     former_leader: Option<ServerId>,
@@ -289,10 +289,10 @@ impl Round {
     /// A voter's first notification ends the backoff. After an outage the others may decide before
     /// this server's proposal arrives, or respond while their epochs still differ, and they say no
     /// more unless they are asked again.
-    fn hear(&mut self, now: PeerTime, voter: ServerId, resend_min: Duration) {
+    fn end_backoff_if_new(&mut self, now: PeerTime, voter: ServerId, resend_min: Duration) {
         if self.heard.insert(voter) && self.resend_interval > resend_min {
             self.resend_interval = Duration::from_millis(resend_min.millis_u64().div_ceil(4));
-            if let Wake::Repeat(at) = &mut self.wake {
+            if let Wake::Resend(at) = &mut self.wake {
                 *at = (now + self.resend_interval).min(*at);
             }
         }
@@ -303,7 +303,7 @@ impl Round {
     /// was lost.
     fn keep_asking(&mut self, now: PeerTime) {
         if let Wake::Settle(_) = self.wake {
-            self.wake = Wake::Repeat(now + self.resend_interval);
+            self.wake = Wake::Resend(now + self.resend_interval);
         }
     }
 }
@@ -311,13 +311,13 @@ impl Round {
 #[derive(Clone, Copy, Debug)]
 enum Wake {
     /// Resend the proposal.
-    Repeat(PeerTime),
+    Resend(PeerTime),
     /// A quorum agrees. The proposal wins at this time.
     Settle(PeerTime),
 }
 
 impl Election {
-    /// The election is idle until [`Election::look`].
+    /// The election is idle until [`Election::look_for_leader`].
     pub fn new(
         settings: ElectionSettings,
         candidacy: Candidacy,
@@ -326,7 +326,7 @@ impl Election {
     ) -> Election {
         Election {
             settings,
-            configs: Configs::new(committed, last_seen),
+            configs: ElectionMemberships::new(committed, last_seen),
             at_start: candidacy,
             clock: 0,
             vote: None,
@@ -337,7 +337,7 @@ impl Election {
 
     /// Sets the configurations. If the members changed, a running election has to be restarted.
     pub fn set_configs(&mut self, committed: &Membership, last_seen: Option<&Membership>) {
-        self.configs = Configs::new(committed, last_seen);
+        self.configs = ElectionMemberships::new(committed, last_seen);
     }
 
     /// Resets the round number after a membership change, where Java creates a new election object.
@@ -368,7 +368,7 @@ impl Election {
     }
 
     /// Starts an election. `former_leader` is the leader that this server lost.
-    pub fn look(
+    pub fn look_for_leader(
         &mut self,
         candidacy: Candidacy,
         former_leader: Option<ServerId>,
@@ -408,23 +408,23 @@ impl Election {
                 0
             },
             heard: BTreeSet::new(),
-            wake: Wake::Repeat(ctx.now + resend_interval),
+            wake: Wake::Resend(ctx.now + resend_interval),
         };
 
-        self.propose(&mut round, ctx);
-        self.settle_if_enough(&mut round, ctx);
+        self.broadcast_proposal(&mut round, ctx);
+        self.settle_if_supported(&mut round, ctx);
         self.phase = Phase::Looking(Box::new(round));
     }
 
     /// Settles without an election, because the previous leader designated the new one.
-    pub(crate) fn designate(&mut self, vote: Vote, out_of: Status) {
+    pub(crate) fn settle_on_successor(&mut self, vote: Vote, status: Status) {
         self.vote = Some(vote);
-        self.settle(out_of);
+        self.settle_on_last_leader(status);
     }
 
     /// Settles on the last leader again, without an election.
-    pub(crate) fn settle(&mut self, out_of: Status) {
-        self.phase = Phase::Settled(Decision::without_election(out_of));
+    pub(crate) fn settle_on_last_leader(&mut self, status: Status) {
+        self.phase = Phase::Settled(Decision::without_election(status));
     }
 
     /// Whether this server has just started, and finds a Java voter in an election that began
@@ -433,10 +433,10 @@ impl Election {
     /// Java waits 200 ms for a better vote. One that arrives as that wait ends can turn some voters
     /// and not others, and leave a leader without followers until `initLimit`. A restarted JVM is
     /// too slow to meet that moment.
-    pub(crate) fn is_late_for_java(&self, from: ServerId, said: &Report) -> bool {
+    pub(crate) fn is_late_for_java(&self, from: ServerId, message: &ElectionMessage) -> bool {
         let is_first_round = matches!(self.phase, Phase::Looking(_)) && self.clock == 1;
-        let is_java_voter = said.trailer.is_none() && self.configs.is_voter(from);
-        let is_in_later_round = said.state == PeerState::Looking && said.round > self.clock;
+        let is_java_voter = message.trailer.is_none() && self.configs.is_voter(from);
+        let is_in_later_round = message.state == PeerState::Looking && message.round > self.clock;
         is_first_round && is_java_voter && is_in_later_round
     }
 
@@ -448,7 +448,7 @@ impl Election {
 
     /// Sets the epoch of the ensemble that this server leads or has joined. Joining servers compare
     /// the epochs that members report.
-    pub fn joined(&mut self, epoch: Epoch) {
+    pub fn on_serving(&mut self, epoch: Epoch) {
         if let Some(vote) = &mut self.vote {
             vote.peer_epoch = epoch;
         }
@@ -470,7 +470,7 @@ impl Election {
     pub fn deadline(&self) -> Option<PeerTime> {
         match &self.phase {
             Phase::Looking(round) => match round.wake {
-                Wake::Repeat(at) => {
+                Wake::Resend(at) => {
                     let stands_at = round.yielding.and_then(|yielding| yielding.until);
                     Some(stands_at.map_or(at, |stands_at| stands_at.min(at)))
                 }
@@ -485,27 +485,27 @@ impl Election {
         // A server that has yielded for long enough starts a new round, in which it may be a
         // candidate again.
         if let Phase::Looking(round) = &self.phase
-            && let (Wake::Repeat(_), Some(yielding)) = (round.wake, round.yielding)
+            && let (Wake::Resend(_), Some(yielding)) = (round.wake, round.yielding)
             && yielding.until.is_some_and(|until| until <= ctx.now)
         {
-            self.look(round.own, None, ctx);
+            self.look_for_leader(round.own, None, ctx);
         }
 
         self.with_round(ctx, |election, round, ctx| match round.wake {
             Wake::Settle(at) if ctx.now >= at => Some(Winner {
                 vote: round.proposal?,
-                counting: election
-                    .support(round, ctx)
-                    .unwrap_or(Counting::IntactVoters),
+                quorum_rule: election
+                    .winning_rule(round, ctx)
+                    .unwrap_or(QuorumRule::IntactVoters),
                 is_lossless: !election.is_quorum_lost(round),
             }),
-            Wake::Repeat(at) if ctx.now >= at => {
+            Wake::Resend(at) if ctx.now >= at => {
                 if round.quick_resends > 0 {
                     round.quick_resends -= 1;
                 } else {
                     let is_holding_back = round.own.abstains
                         || round.deferral.is_waiting()
-                        || round.founds_beside_data(round.ballot());
+                        || round.would_start_second_ensemble(round.ballot());
                     let interval_max = if is_holding_back {
                         ABSTAINING_RESEND_MAX
                     } else {
@@ -513,9 +513,9 @@ impl Election {
                     };
                     round.resend_interval = (round.resend_interval * 2).min(interval_max);
                 }
-                round.wake = Wake::Repeat(ctx.now + round.resend_interval);
+                round.wake = Wake::Resend(ctx.now + round.resend_interval);
 
-                election.propose(round, ctx);
+                election.broadcast_proposal(round, ctx);
                 election.forget_silent_voters(round, ctx);
                 election.defer_to_copy(round, ctx);
                 // A sole voter gets no notification.
@@ -529,7 +529,7 @@ impl Election {
     pub fn on_notification(
         &mut self,
         from: ServerId,
-        notification: &Report,
+        notification: &ElectionMessage,
         ctx: &mut ElectionCtx<'_>,
     ) -> Option<Outcome> {
         if let Some(config) = self.newer_config(notification) {
@@ -539,10 +539,10 @@ impl Election {
         if !self.configs.is_voter(from) {
             // New servers and observers only want to learn who the leader is. Their votes are
             // ignored.
-            if self.answers_non_voter(notification) {
+            if self.should_answer_non_voter(notification) {
                 let first = self.at_start.ballot(self.settings.id, self.clock);
                 let ballot = self.vote.map_or(first, Ballot::For);
-                self.tell(from, ballot, self.clock, self.state(), ctx);
+                self.send_notification(from, ballot, self.clock, self.state(), ctx);
             }
             return None;
         }
@@ -551,15 +551,15 @@ impl Election {
             Phase::Waiting(_) => None,
             Phase::Settled(_) => {
                 if notification.state == PeerState::Looking {
-                    self.tell_leader(from, ctx);
+                    self.send_leader(from, ctx);
                 }
                 None
             }
             Phase::Looking(_) => self.with_round(ctx, |election, round, ctx| {
-                round.hear(ctx.now, from, election.settings.min_notification);
-                election.note_data(ctx.now, round, from, notification);
+                round.end_backoff_if_new(ctx.now, from, election.settings.min_notification);
+                election.note_voter_with_data(ctx.now, round, from, notification);
 
-                let has_changed = election.note_report(round, from, notification, ctx);
+                let has_changed = election.update_looking_voter(round, from, notification, ctx);
                 if has_changed && round.others.is_lost(from) {
                     election.discard_votes(round, from, notification, ctx);
                 }
@@ -568,14 +568,14 @@ impl Election {
                 }
 
                 let needs_response = notification.state == PeerState::Looking
-                    && (election.must_report_presence(round, from, notification)
+                    && (election.claim_presence_reply(round, from, notification)
                         || notification.round < election.clock);
                 // A non-voter must not respond here: the sender would respond in turn, forever.
                 if needs_response && election.configs.is_voter(election.settings.id) {
-                    election.tell_proposal(from, round, ctx);
+                    election.send_proposal(from, round, ctx);
                 }
 
-                let decided = election.weigh(round, from, notification, ctx);
+                let decided = election.handle_vote(round, from, notification, ctx);
                 decided.or_else(|| election.lead_from_copy(round, ctx))
             }),
         }
@@ -583,7 +583,7 @@ impl Election {
 
     /// Whether to respond to a non-voter. Java always responds, but the notification may itself be
     /// a response, and then the two servers loop forever.
-    fn answers_non_voter(&self, notification: &Report) -> bool {
+    fn should_answer_non_voter(&self, notification: &ElectionMessage) -> bool {
         let is_voter = self.configs.is_voter(self.settings.id);
         let is_outdated = |config: Membership| config.version < self.configs.committed.version;
         let has_leader = matches!(self.phase, Phase::Settled(_));
@@ -622,14 +622,14 @@ impl Election {
         };
 
         let all = round.received.iter().chain(&round.established);
-        let agreeing = all.filter(|(_, said)| said.vote.leader == vote.leader);
+        let agreeing = all.filter(|(_, message)| message.vote.leader == vote.leader);
         let leads_from_copy = vote.leader == id && ctx.own.as_ref().is_some_and(copies::has_copy);
-        let invites = winner.counting != Counting::IntactVoters || leads_from_copy;
+        let invites = winner.quorum_rule != QuorumRule::IntactVoters || leads_from_copy;
 
         self.vote = Some(vote);
         self.phase = Phase::Settled(Decision {
             state: peer_state(status),
-            counting: winner.counting,
+            quorum_rule: winner.quorum_rule,
             is_lossless: winner.is_lossless,
             supporters: agreeing.map(|(voter, _)| *voter).collect(),
             has_lost_voters: invites || round.others.has_lost_voter(),
@@ -640,7 +640,7 @@ impl Election {
 
     /// The notification's configuration, if this server has to adopt it. An unparsable one is
     /// ignored.
-    fn newer_config(&self, notification: &Report) -> Option<Membership> {
+    fn newer_config(&self, notification: &ElectionMessage) -> Option<Membership> {
         let is_looking = !matches!(self.phase, Phase::Settled(_));
         let may_adopt = is_looking && self.settings.reconfig_enabled;
         let text = notification.config.as_ref()?;
@@ -658,22 +658,22 @@ impl Election {
     }
 
     /// Tells a server which leader this one has, if any.
-    fn tell_leader(&self, to: ServerId, ctx: &mut ElectionCtx<'_>) {
+    fn send_leader(&self, to: ServerId, ctx: &mut ElectionCtx<'_>) {
         if let (Some(decision), Some(vote)) = (self.decision(), self.vote) {
-            self.tell(to, Ballot::For(vote), vote.round, decision.state, ctx);
+            self.send_notification(to, Ballot::For(vote), vote.round, decision.state, ctx);
         }
     }
 
-    fn tell_proposal(&self, to: ServerId, round: &Round, ctx: &mut ElectionCtx<'_>) {
+    fn send_proposal(&self, to: ServerId, round: &Round, ctx: &mut ElectionCtx<'_>) {
         let ballot = if round.deferral.is_waiting() {
             round.ballot().deferred()
         } else {
             round.ballot()
         };
-        self.tell(to, ballot, self.clock, PeerState::Looking, ctx);
+        self.send_notification(to, ballot, self.clock, PeerState::Looking, ctx);
     }
 
-    fn tell(
+    fn send_notification(
         &self,
         to: ServerId,
         ballot: Ballot,
@@ -693,7 +693,7 @@ impl Election {
             })
         });
 
-        let report = Report {
+        let report = ElectionMessage {
             state,
             round,
             ballot,
@@ -705,11 +705,11 @@ impl Election {
     }
 
     /// Sends the proposal to all other voters, and counts this server's own vote.
-    fn propose(&self, round: &mut Round, ctx: &mut ElectionCtx<'_>) {
+    fn broadcast_proposal(&self, round: &mut Round, ctx: &mut ElectionCtx<'_>) {
         let id = self.settings.id;
         let voters = self.configs.voters();
         for voter in voters.iter().filter(|voter| **voter != id) {
-            self.tell_proposal(*voter, round, ctx);
+            self.send_proposal(*voter, round, ctx);
         }
 
         if let Some(proposal) = round.proposal
@@ -723,16 +723,16 @@ impl Election {
     /// Handles a notification from a voter that is either LOOKING or has a leader. Returns the vote
     /// of an existing leader if this server can join that leader at once. A proposal that has a
     /// quorum wins later, in [`Election::on_time`].
-    fn weigh(
+    fn handle_vote(
         &mut self,
         round: &mut Round,
         from: ServerId,
-        notification: &Report,
+        notification: &ElectionMessage,
         ctx: &mut ElectionCtx<'_>,
     ) -> Option<Winner> {
         let is_looking = notification.state == PeerState::Looking;
         if let Some(yielding) = round.yielding.as_mut().filter(|_| is_looking) {
-            yielding.voter_looks(ctx.now);
+            yielding.on_voter_looking(ctx.now);
         }
         let vote = notification.ballot.vote()?;
 
@@ -768,7 +768,7 @@ impl Election {
             if is_looking {
                 // This also records a vote of the current round, so the wait can end as soon as all
                 // voters agree.
-                self.correct(round, from, vote, ctx);
+                self.respond_to_worse_vote(round, from, vote, ctx);
             } else if notification.state == PeerState::Leading {
                 // If the candidate already leads in this round, this entry makes `finalize_delay`
                 // end the wait.
@@ -781,22 +781,24 @@ impl Election {
         round.keep_asking(ctx.now);
         let joined = match notification.state {
             PeerState::Looking => {
-                self.count(round, from, vote, ctx);
+                self.count_vote(round, from, vote, ctx);
                 None
             }
             // An empty newcomer does not follow a leader without a history while some voter shows
             // data, because that would found a second ensemble.
-            _ if round.founds_beside_data(notification.ballot) => None,
-            PeerState::Following | PeerState::Leading => self.join(round, from, vote, notification),
+            _ if round.would_start_second_ensemble(notification.ballot) => None,
+            PeerState::Following | PeerState::Leading => {
+                self.join_if_established(round, from, vote, notification)
+            }
             PeerState::Observing => None,
         };
 
         if joined.is_none() {
-            self.settle_if_enough(round, ctx);
+            self.settle_if_supported(round, ctx);
         }
         joined.map(|vote| Winner {
             vote,
-            counting: Counting::IntactVoters,
+            quorum_rule: QuorumRule::IntactVoters,
             is_lossless: true,
         })
     }
@@ -807,7 +809,13 @@ impl Election {
     }
 
     /// Counts the vote of another LOOKING server.
-    fn count(&mut self, round: &mut Round, from: ServerId, vote: Vote, ctx: &mut ElectionCtx<'_>) {
+    fn count_vote(
+        &mut self,
+        round: &mut Round,
+        from: ServerId,
+        vote: Vote,
+        ctx: &mut ElectionCtx<'_>,
+    ) {
         if round.initial.is_lost() || round.own.abstains {
             return;
         }
@@ -831,7 +839,7 @@ impl Election {
         }
 
         if !is_other_round && !is_better {
-            self.correct(round, from, vote, ctx);
+            self.respond_to_worse_vote(round, from, vote, ctx);
             return;
         }
 
@@ -841,7 +849,7 @@ impl Election {
         }
         let best = if is_better { Some(vote) } else { rival };
         round.proposal = best.map(|best| self.in_this_round(best));
-        self.propose(round, ctx);
+        self.broadcast_proposal(round, ctx);
         round.received.insert(from, looking(vote));
     }
 
@@ -853,7 +861,7 @@ impl Election {
         self.clock = cast_in.saturating_add(1);
         round.received.clear();
         round.proposal = round.initial.vote().map(|own| self.in_this_round(own));
-        self.propose(round, ctx);
+        self.broadcast_proposal(round, ctx);
     }
 
     fn in_this_round(&self, vote: Vote) -> Vote {
@@ -867,25 +875,31 @@ impl Election {
     /// because it still had a leader. In Java the sender waits until the proposal is resent. Each
     /// vote gets only one response, because servers with different configurations may disagree
     /// about which vote is better.
-    fn correct(&self, round: &mut Round, from: ServerId, vote: Vote, ctx: &mut ElectionCtx<'_>) {
+    fn respond_to_worse_vote(
+        &self,
+        round: &mut Round,
+        from: ServerId,
+        vote: Vote,
+        ctx: &mut ElectionCtx<'_>,
+    ) {
         if vote.round != self.clock {
             return;
         }
         let before = round.received.insert(from, looking(vote));
         let is_news = before.is_none_or(|before| before.vote != vote);
         if is_news && Some(vote) != round.proposal {
-            self.tell_proposal(from, round, ctx);
+            self.send_proposal(from, round, ctx);
         }
     }
 
     /// Handles a notification from a follower or leader. Returns the vote if this server can join
     /// that ensemble.
-    fn join(
+    fn join_if_established(
         &mut self,
         round: &mut Round,
         from: ServerId,
         vote: Vote,
-        notification: &Report,
+        notification: &ElectionMessage,
     ) -> Option<Vote> {
         // The followers may not have noticed yet that their leader has restarted with less data.
         if vote.leader == self.settings.id && round.own.standing.may_lead() != Lead::IfElected {
@@ -894,7 +908,7 @@ impl Election {
 
         let heard = received(vote, notification);
         if vote.round == self.clock {
-            let unversioned = Received {
+            let unversioned = ReceivedVote {
                 version: 0,
                 ..heard
             };
@@ -919,28 +933,37 @@ impl Election {
     /// that have seen a proposed configuration that was never committed could wait for each other
     /// forever. If the configuration was committed, the leader knows it, having learned what a
     /// quorum of the committed configuration has.
-    fn is_established(&self, votes: &BTreeMap<ServerId, Received>, heard: &Received) -> bool {
+    fn is_established(
+        &self,
+        votes: &BTreeMap<ServerId, ReceivedVote>,
+        heard: &ReceivedVote,
+    ) -> bool {
         let leader = heard.vote.leader;
         if leader == self.settings.id {
-            return heard.vote.round == self.clock && self.supported(votes, heard);
+            return heard.vote.round == self.clock && self.has_quorum_for(votes, heard);
         }
 
-        let leads = |said: &Received| said.state == PeerState::Leading;
+        let leads = |message: &ReceivedVote| message.state == PeerState::Leading;
         votes.get(&leader).is_some_and(leads)
             && self.configs.quorums[0].met(supporters(votes, heard))
     }
 
-    fn supported(&self, votes: &BTreeMap<ServerId, Received>, heard: &Received) -> bool {
-        self.configs.enough(supporters(votes, heard))
+    fn has_quorum_for(
+        &self,
+        votes: &BTreeMap<ServerId, ReceivedVote>,
+        heard: &ReceivedVote,
+    ) -> bool {
+        self.configs.is_quorum(supporters(votes, heard))
     }
 
-    fn settle_if_enough(&self, round: &mut Round, ctx: &ElectionCtx<'_>) {
+    fn settle_if_supported(&self, round: &mut Round, ctx: &ElectionCtx<'_>) {
         // A LOOKING voter responds to an observer with the winner of its previous election, who may
         // be dead or frozen. The observer still passes votes on: a proposed configuration that the
         // observer has missed may need them.
         let is_stale = self.only_observes() && round.former_leader == round.ballot().candidate();
-        let waits = round.deferral.is_waiting() || round.founds_beside_data(round.ballot());
-        if !is_stale && !waits && self.support(round, ctx).is_some() {
+        let waits =
+            round.deferral.is_waiting() || round.would_start_second_ensemble(round.ballot());
+        if !is_stale && !waits && self.winning_rule(round, ctx).is_some() {
             round.wake = Wake::Settle(ctx.now + self.finalize_delay(round));
         }
     }
@@ -951,8 +974,9 @@ impl Election {
     /// in this round.
     fn finalize_delay(&self, round: &Round) -> Duration {
         let agrees = |id: &ServerId| {
-            let said = round.received.get(id);
-            said.is_some_and(|said| Some(said.vote) == round.proposal) || round.others.is_lost(*id)
+            let message = round.received.get(id);
+            message.is_some_and(|message| Some(message.vote) == round.proposal)
+                || round.others.is_lost(*id)
         };
         let voters = self.configs.voters();
         let is_unanimous = voters
@@ -962,8 +986,9 @@ impl Election {
         let candidate = round
             .proposal
             .and_then(|proposal| round.established.get(&proposal.leader));
-        let leads =
-            |said: &Received| said.state == PeerState::Leading && said.vote.round == self.clock;
+        let leads = |message: &ReceivedVote| {
+            message.state == PeerState::Leading && message.vote.round == self.clock
+        };
         let has_begun_to_lead = candidate.is_some_and(leads);
 
         if has_begun_to_lead || is_unanimous {
@@ -974,27 +999,30 @@ impl Election {
     }
 }
 
-fn config_of(notification: &Report) -> Option<Membership> {
+fn config_of(notification: &ElectionMessage) -> Option<Membership> {
     crate::role::membership(notification.config.as_ref()?)
 }
 
-fn supporters(votes: &BTreeMap<ServerId, Received>, heard: &Received) -> impl Fn(ServerId) -> bool {
+fn supporters(
+    votes: &BTreeMap<ServerId, ReceivedVote>,
+    heard: &ReceivedVote,
+) -> impl Fn(ServerId) -> bool {
     move |id| {
-        let said = votes.get(&id);
-        said.is_some_and(|said| heard.agrees_with(said))
+        let message = votes.get(&id);
+        message.is_some_and(|message| heard.agrees_with(message))
     }
 }
 
-fn received(vote: Vote, notification: &Report) -> Received {
-    Received {
+fn received(vote: Vote, notification: &ElectionMessage) -> ReceivedVote {
+    ReceivedVote {
         vote,
         state: notification.state,
         version: notification.version,
     }
 }
 
-fn looking(vote: Vote) -> Received {
-    Received {
+fn looking(vote: Vote) -> ReceivedVote {
+    ReceivedVote {
         vote,
         state: PeerState::Looking,
         version: 0,

@@ -12,11 +12,11 @@ use base::ids::ServerId;
 use base::time::PeerTime;
 
 use super::{ABSTENTION_TIMEOUT, Election, ElectionCtx, Phase, Round};
-use crate::ballot::{Ballot, Report};
+use crate::ballot::{Ballot, ElectionMessage};
 
 impl Round {
     /// Whether the winner of this ballot would start an empty ensemble beside a voter with data.
-    pub(super) fn founds_beside_data(&self, ballot: Ballot) -> bool {
+    pub(super) fn would_start_second_ensemble(&self, ballot: Ballot) -> bool {
         !ballot.shows_history() && !self.voters_with_data.is_empty()
     }
 }
@@ -27,27 +27,27 @@ impl Election {
         let Phase::Looking(round) = &self.phase else {
             return None;
         };
-        if !round.founds_beside_data(round.ballot()) {
+        if !round.would_start_second_ensemble(round.ballot()) {
             return None;
         }
         round.voters_with_data.keys().next().copied()
     }
 
     /// A newcomer notes whether a voter's notification shows data.
-    pub(super) fn note_data(
+    pub(super) fn note_voter_with_data(
         &self,
         now: PeerTime,
         round: &mut Round,
         from: ServerId,
-        said: &Report,
+        message: &ElectionMessage,
     ) {
         let is_newcomer = matches!(round.initial, Ballot::For(_) | Ballot::Withheld { .. })
             && !round.initial.shows_history()
             && self.configs.is_voter(self.settings.id)
             && !self.settings.is_declared_new;
         // An empty voter may pass on another's vote.
-        let is_empty = said.sender().is_some_and(|theirs| theirs.is_empty);
-        let shows_data = !is_empty && said.ballot.shows_history();
+        let is_empty = message.sender().is_some_and(|theirs| theirs.is_empty);
+        let shows_data = !is_empty && message.ballot.shows_history();
         if !is_newcomer || !shows_data {
             round.voters_with_data.remove(&from);
             return;
@@ -56,17 +56,17 @@ impl Election {
         round
             .voters_with_data
             .insert(from, now + ABSTENTION_TIMEOUT);
-        if round.founds_beside_data(round.ballot()) {
+        if round.would_start_second_ensemble(round.ballot()) {
             round.keep_asking(now);
         }
     }
 
     /// Forgets the voters that no longer respond. The votes that have arrived may then be enough.
     pub(super) fn forget_silent_voters(&self, round: &mut Round, ctx: &ElectionCtx<'_>) {
-        let has_waited = round.founds_beside_data(round.ballot());
+        let has_waited = round.would_start_second_ensemble(round.ballot());
         round.voters_with_data.retain(|_, until| *until > ctx.now);
         if has_waited {
-            self.settle_if_enough(round, ctx);
+            self.settle_if_supported(round, ctx);
         }
     }
 }

@@ -55,7 +55,7 @@ impl Server {
             election: Election::new(settings(id), candidacy, &three(), None),
             out: Vec::new(),
         };
-        server.election.look(
+        server.election.look_for_leader(
             candidacy,
             None,
             &mut ElectionCtx::without_trailer(NOW, &mut server.out),
@@ -135,7 +135,7 @@ fn election_needs_quorum_of_proposed_config_too() {
         .unwrap();
     let mut election = Election::new(settings(1), candidacy(1, 5), &three(), Some(&seen));
     let mut out = Vec::new();
-    election.look(
+    election.look_for_leader(
         candidacy(1, 5),
         None,
         &mut ElectionCtx::without_trailer(NOW, &mut out),
@@ -163,7 +163,7 @@ fn joins_leader_that_does_not_know_last_seen_config() {
         .unwrap();
     let mut election = Election::new(settings(1), candidacy(1, 5), &three(), Some(&seen));
     let mut out = Vec::new();
-    election.look(
+    election.look_for_leader(
         candidacy(1, 5),
         None,
         &mut ElectionCtx::without_trailer(NOW, &mut out),
@@ -193,7 +193,7 @@ fn non_candidate_adopts_round_of_candidate() {
     let mut server = Server::looking(9, candidacy(3, 7));
     server.election.reset();
     for _ in 0..3 {
-        server.election.look(
+        server.election.look_for_leader(
             candidacy(3, 7),
             None,
             &mut ElectionCtx::without_trailer(NOW, &mut server.out),
@@ -282,7 +282,7 @@ fn unanimous_vote_skips_finalize_wait() {
 fn lost_leaders_vote_is_not_awaited() {
     let lost = Some(ServerId(3));
     let mut server = Server::looking(2, candidacy(1, 5));
-    server.election.look(
+    server.election.look_for_leader(
         candidacy(1, 5),
         lost,
         &mut ElectionCtx::without_trailer(NOW, &mut Vec::new()),
@@ -292,7 +292,7 @@ fn lost_leaders_vote_is_not_awaited() {
 
     // If the lost leader is alive, its vote counts.
     let mut server = Server::looking(2, candidacy(1, 5));
-    server.election.look(
+    server.election.look_for_leader(
         candidacy(1, 5),
         lost,
         &mut ElectionCtx::without_trailer(NOW, &mut Vec::new()),
@@ -307,7 +307,7 @@ fn lost_leaders_vote_is_not_awaited() {
 fn missing_voter_is_awaited_unless_it_is_the_lost_leader() {
     let mut server = Server::looking(2, candidacy(1, 5));
     let lost = Some(ServerId(1));
-    server.election.look(
+    server.election.look_for_leader(
         candidacy(1, 5),
         lost,
         &mut ElectionCtx::without_trailer(NOW, &mut Vec::new()),
@@ -352,7 +352,7 @@ fn sole_voter_elects_itself() {
     let alone: Membership = "server.7=a:1:2\nversion=0".parse().unwrap();
     let mut election = Election::new(settings(7), candidacy(1, 5), &alone, None);
     let mut out = Vec::new();
-    election.look(
+    election.look_for_leader(
         candidacy(1, 5),
         None,
         &mut ElectionCtx::without_trailer(NOW, &mut out),
@@ -547,7 +547,7 @@ fn settled_server_answers_only_looking_servers() {
     );
     server.hears(1, told(Looking, 1, 9, 7, 1));
     assert_eq!(server.said(), [(1, Following, 3, 5, 1, 1)]);
-    server.election.joined(Epoch(2));
+    server.election.on_serving(Epoch(2));
     server.hears(1, told(Looking, 1, 9, 7, 1));
     assert_eq!(server.said(), [(1, Following, 3, 5, 1, 2)]);
     for state in [Following, Leading, Observing] {
@@ -639,7 +639,7 @@ fn observers_propose_nobody_and_join() {
 fn observer_keeps_asking_while_looking_voters_name_the_lost_leader() {
     let mut server = Server::looking(4, candidacy(1, 5));
     let lost = Some(ServerId(3));
-    server.election.look(
+    server.election.look_for_leader(
         candidacy(1, 5),
         lost,
         &mut ElectionCtx::without_trailer(NOW, &mut server.out),
@@ -676,7 +676,7 @@ fn where_3_has_no_weight(id: i64) -> Server {
     let weighted = format!("{}\ngroup.1=1:2:3\nweight.3=0", three());
     let weighted: Membership = weighted.parse().unwrap();
     let mut election = Election::new(settings(id), candidacy(1, 5), &weighted, None);
-    election.look(
+    election.look_for_leader(
         candidacy(1, 5),
         None,
         &mut ElectionCtx::without_trailer(NOW, &mut Vec::new()),
@@ -734,7 +734,7 @@ fn newer_config_is_returned_only_while_looking() {
         ..settings(2)
     };
     let mut election = Election::new(fixed, candidacy(1, 5), &three(), None);
-    election.look(
+    election.look_for_leader(
         candidacy(1, 5),
         None,
         &mut ElectionCtx::without_trailer(NOW, &mut Vec::new()),

@@ -35,7 +35,7 @@ impl Yielding {
         }
     }
 
-    pub(super) fn voter_looks(&mut self, now: PeerTime) {
+    pub(super) fn on_voter_looking(&mut self, now: PeerTime) {
         self.until.get_or_insert(now + self.length);
     }
 }
@@ -48,15 +48,15 @@ pub(super) fn accepts(own: Candidacy, vote: &Vote) -> bool {
 impl Election {
     /// This server has led, and its followers fell silent. They may still hear this server, and
     /// would vote for it again.
-    pub(crate) fn lost_followers(&mut self) {
+    pub(crate) fn yield_after_silence(&mut self) {
         self.yield_for = Some(AFTER_SILENCE);
     }
 
     /// This server has won `failures` elections in a row without a quorum joining. The time of
     /// yielding doubles with each failure, up to twice the time for which a voter may be stuck
     /// dialling this server.
-    pub(crate) fn failed_to_lead(&mut self, failures: u32, config: &PeerConfig) {
-        let is_quorum_alone = self.configs.enough(|id| id == config.id);
+    pub(crate) fn yield_after_failures(&mut self, failures: u32, config: &PeerConfig) {
+        let is_quorum_alone = self.configs.is_quorum(|id| id == config.id);
         if failures <= FAILURES_TOLERATED || is_quorum_alone {
             return;
         }

@@ -77,7 +77,7 @@ impl FailureDetector {
 
     /// A learner starts to serve. If the epoch is the one that the learner left, the leader was
     /// alive all the time.
-    pub(crate) fn joined(
+    pub(crate) fn on_serving(
         &mut self,
         leader: ServerId,
         epoch: Epoch,

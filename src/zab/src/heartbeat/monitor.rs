@@ -16,7 +16,7 @@ use proto::additions::lease::Lease;
 
 use super::{Heartbeat, Suspicion};
 use crate::errors::Cause;
-use crate::role::{Ctx, End};
+use crate::role::{End, RoleCtx};
 use crate::{Output, pop_if};
 
 #[derive(Debug)]
@@ -62,7 +62,7 @@ impl Monitor {
     }
 
     /// Bytes from the leader were read.
-    pub(crate) fn heard(&mut self, ctx: &mut Ctx<'_>) {
+    pub(crate) fn on_bytes_read(&mut self, ctx: &mut RoleCtx<'_>) {
         let gap = ctx.now.min(self.check_at) - self.silent_since;
         if 2 * gap > self.timeout {
             ctx.detector.record_gap(gap, ctx.now);
@@ -75,23 +75,23 @@ impl Monitor {
         self.is_silence_shared = false;
     }
 
-    pub(crate) fn other_voter_looks(&mut self) {
+    pub(crate) fn on_other_voter_looking(&mut self) {
         self.is_silence_shared = true;
     }
 
     /// This server responds to a ping. No check is needed unless the next ping is late.
-    pub(crate) fn responded(&mut self, now: PeerTime) {
+    pub(crate) fn on_ping_response(&mut self, now: PeerTime) {
         self.reported_at = now;
         self.check_at = now + 2 * self.interval;
     }
 
-    pub(crate) fn overtaken(&mut self, pinged: Zxid, now: PeerTime) {
+    pub(crate) fn on_ping_ahead(&mut self, pinged: Zxid, now: PeerTime) {
         self.announced.push_back((pinged, now));
     }
 
     /// A learner that is `syncLimit` behind takes no lease, which bounds the age of what its
     /// clients read.
-    pub(crate) fn renew(&mut self, lease: Lease, ctx: &mut Ctx<'_>) {
+    pub(crate) fn renew(&mut self, lease: Lease, ctx: &mut RoleCtx<'_>) {
         self.is_mixed = lease.is_mixed;
 
         let last = ctx.disk.log().last();
@@ -110,7 +110,7 @@ impl Monitor {
         link: LinkId,
         leader: ServerId,
         epoch: Epoch,
-        ctx: &mut Ctx<'_>,
+        ctx: &mut RoleCtx<'_>,
     ) -> Result<(), End> {
         let now = ctx.now;
         if now < self.check_at {

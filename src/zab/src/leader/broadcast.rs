@@ -14,11 +14,11 @@ use super::{Leader, Phase};
 use crate::errors::{Cause, CloseReason};
 use crate::learner_link::{LearnerLink, Phase as LinkPhase, links_where};
 
-use crate::role::{Ctx, End, simple, with_txn};
+use crate::role::{End, RoleCtx, bare_packet, with_txn};
 use crate::{Output, Txn};
 
 impl Leader {
-    pub(crate) fn propose(&mut self, mut txns: Vec<Txn>, ctx: &mut Ctx<'_>) -> Result<(), End> {
+    pub(crate) fn propose(&mut self, mut txns: Vec<Txn>, ctx: &mut RoleCtx<'_>) -> Result<(), End> {
         let is_of_mine = |txn: &Txn| txn.zxid.epoch() == self.epoch;
         if !self.may_commit() || !txns.first().is_some_and(is_of_mine) {
             return Ok(());
@@ -41,7 +41,7 @@ impl Leader {
                     .extend(packets.map(|packet| Output::Send(link, packet)));
             }
 
-            self.see_config(&txns, ctx);
+            self.note_reconfig(&txns, ctx);
             ctx.disk.append(txns, ctx.out);
             self.disconnect_laggards(ctx);
         }
@@ -55,11 +55,11 @@ impl Leader {
 
     /// Handles an ACK. One with counter 0 is not for a proposal. ACKs are cumulative, because zxids
     /// increase.
-    pub(super) fn acked_proposal(
+    pub(super) fn on_ack(
         &mut self,
         link: LinkId,
         zxid: Zxid,
-        ctx: &mut Ctx<'_>,
+        ctx: &mut RoleCtx<'_>,
     ) -> Result<(), CloseReason> {
         if zxid.counter() == 0 {
             return Ok(());
@@ -97,7 +97,7 @@ impl Leader {
     }
 
     /// The same for any voter, including this server.
-    pub(super) fn reached(&self, server: ServerId, ctx: &Ctx<'_>) -> Option<Zxid> {
+    pub(super) fn durable_at(&self, server: ServerId, ctx: &RoleCtx<'_>) -> Option<Zxid> {
         if server == self.id {
             Some(ctx.disk.durable())
         } else {
@@ -107,9 +107,9 @@ impl Leader {
 
     /// Commits what a quorum has logged. A reconfiguration changes the quorum, so the rule is
     /// applied again after one.
-    pub(super) fn advance_commit(&mut self, ctx: &mut Ctx<'_>) {
+    pub(super) fn advance_commit(&mut self, ctx: &mut RoleCtx<'_>) {
         while self.may_commit()
-            && let Some(to) = self.commit_point(ctx)
+            && let Some(to) = self.update_commit_point(ctx)
             && to > self.proposals.committed()
         {
             self.commit_with_config(to, ctx);
@@ -123,45 +123,49 @@ impl Leader {
     /// The commit rule: the last zxid that a quorum has logged, up to the next reconfiguration. A
     /// reconfiguration needs quorums of both the old and the new configuration, and so does
     /// everything proposed while it is outstanding.
-    fn commit_point(&mut self, ctx: &Ctx<'_>) -> Option<Zxid> {
+    fn update_commit_point(&mut self, ctx: &RoleCtx<'_>) -> Option<Zxid> {
         let logged = ctx
             .configs
             .quorum()
-            .highest_reached(|id| self.reached(id, ctx))??;
-        let to = self.with_old_members(logged.min(self.proposals.last()), ctx);
+            .highest_reached(|id| self.durable_at(id, ctx))??;
+        let to = self.limit_by_old_quorum(logged.min(self.proposals.last()), ctx);
 
         match (&self.reconfig, ctx.configs.newer_quorum()) {
             (Some((at, _)), Some(newer)) if to >= *at => {
-                let is_logged = newer.met(|id| self.reached(id, ctx) >= Some(*at));
-                Some(if is_logged { *at } else { before(*at, ctx) })
+                let is_logged = newer.met(|id| self.durable_at(id, ctx) >= Some(*at));
+                Some(if is_logged {
+                    *at
+                } else {
+                    entry_before(*at, ctx)
+                })
             }
             _ => Some(to),
         }
     }
 
     /// Commits up to `to`, and activates the configuration if `to` is a reconfiguration.
-    pub(super) fn commit_with_config(&mut self, to: Zxid, ctx: &mut Ctx<'_>) {
+    pub(super) fn commit_with_config(&mut self, to: Zxid, ctx: &mut RoleCtx<'_>) {
         match self.reconfig.take_if(|(at, _)| *at == to) {
             Some((at, config)) => {
-                self.commit(before(at, ctx), ctx);
+                self.commit(entry_before(at, ctx), ctx);
                 self.commit_config(at, config, ctx);
             }
             None => self.commit(to, ctx),
         }
     }
 
-    fn commit(&mut self, to: Zxid, ctx: &mut Ctx<'_>) {
+    fn commit(&mut self, to: Zxid, ctx: &mut RoleCtx<'_>) {
         if to > self.proposals.committed() {
             for link in links_where(&self.links, LearnerLink::is_live) {
                 self.send_commits(link, to, ctx);
             }
-            self.committed(to, ctx);
+            self.deliver_commits(to, ctx);
         }
     }
 
     /// Sends EARLYCOMMIT, which says what is durable here, to each follower that forms a quorum
     /// with this leader alone.
-    pub(super) fn commit_early(&mut self, durable: Zxid, ctx: &mut Ctx<'_>) {
+    pub(super) fn commit_early(&mut self, durable: Zxid, ctx: &mut RoleCtx<'_>) {
         if self.is_reconfiguring() {
             return;
         }
@@ -170,10 +174,10 @@ impl Leader {
         }
     }
 
-    pub(super) fn commit_early_at(&mut self, link: LinkId, to: Zxid, ctx: &mut Ctx<'_>) {
+    pub(super) fn commit_early_at(&mut self, link: LinkId, to: Zxid, ctx: &mut RoleCtx<'_>) {
         // A commit must not overtake a sync from before the follower became a partner.
         if to > self.committed_for(link) && !self.syncs.has_pending(link) {
-            ctx.send(link, simple(PacketKind::EARLYCOMMIT, to));
+            ctx.send(link, bare_packet(PacketKind::EARLYCOMMIT, to));
             self.early_commits.insert(self.links[&link].server, to);
         }
     }
@@ -186,7 +190,7 @@ impl Leader {
         early.map_or(committed, |early| committed.max(*early))
     }
 
-    fn send_commits(&mut self, link: LinkId, to: Zxid, ctx: &mut Ctx<'_>) {
+    fn send_commits(&mut self, link: LinkId, to: Zxid, ctx: &mut RoleCtx<'_>) {
         let learner = &self.links[&link];
         // A partner commits by itself those early commits that it has acknowledged.
         let known = self
@@ -201,13 +205,13 @@ impl Leader {
             let packet = if learner.is_observer {
                 with_txn(PacketKind::INFORM, txn)
             } else {
-                simple(PacketKind::COMMIT, txn.zxid)
+                bare_packet(PacketKind::COMMIT, txn.zxid)
             };
             ctx.send(link, packet);
         }
     }
 
-    pub(super) fn committed(&mut self, to: Zxid, ctx: &mut Ctx<'_>) {
+    pub(super) fn deliver_commits(&mut self, to: Zxid, ctx: &mut RoleCtx<'_>) {
         let from = self.proposals.committed();
         assert!(to > from, "the commit point moves from {from} to {to}");
         assert_eq!(
@@ -230,7 +234,7 @@ impl Leader {
 }
 
 /// The log's entry before `zxid`, or the log's base.
-pub(super) fn before(zxid: Zxid, ctx: &Ctx<'_>) -> Zxid {
+pub(super) fn entry_before(zxid: Zxid, ctx: &RoleCtx<'_>) -> Zxid {
     let floor = ctx.disk.log().floor(zxid.previous());
     floor.unwrap_or(ctx.disk.log().base())
 }

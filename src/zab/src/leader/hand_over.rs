@@ -23,11 +23,11 @@ use base::time::PeerTime;
 use proto::additions::hand_over::{HandOverMessage, Refusal};
 
 use super::Leader;
-use crate::configs::Configs;
+use crate::configs::PeerMemberships;
 use crate::errors::Cause;
 use crate::learner_link::{LearnerLink, links_where, of_server};
 use crate::learner_master::LearnerMaster;
-use crate::role::{Ctx, End};
+use crate::role::{End, RoleCtx};
 use crate::{Output, PeerConfig};
 
 /// How long the leader waits for a better candidate to accept, and for the last learners to leave.
@@ -75,7 +75,7 @@ enum Phase {
 }
 
 impl HandOver {
-    fn new(requester: Option<Requester>, phase: Phase, ctx: &Ctx<'_>) -> HandOver {
+    fn new(requester: Option<Requester>, phase: Phase, ctx: &RoleCtx<'_>) -> HandOver {
         let limit = match phase {
             Phase::Offering { .. } | Phase::Announced(_) => STRAGGLER_WAIT,
             Phase::Draining { .. } => ctx.config.hand_over_limit(),
@@ -126,7 +126,7 @@ impl Leader {
     }
 
     /// Whether this server does not serve yet, and too few voters are connected for that to change.
-    pub(crate) fn lacks_learners(&self, configs: &Configs) -> bool {
+    pub(crate) fn lacks_learners(&self, configs: &PeerMemberships) -> bool {
         let is_connected = |id| id == self.id || of_server(&self.links, id).is_some();
         self.serving().is_none() && !configs.met(is_connected)
     }
@@ -135,7 +135,7 @@ impl Leader {
         &mut self,
         to: Option<ServerId>,
         requester: Requester,
-        ctx: &mut Ctx<'_>,
+        ctx: &mut RoleCtx<'_>,
     ) {
         if to == Some(self.id) {
             return;
@@ -151,14 +151,14 @@ impl Leader {
     }
 
     /// Without a hand-over the role ends soon anyway, and an election follows.
-    pub(crate) fn hand_over_if_possible(&mut self, cause: Cause, ctx: &mut Ctx<'_>) {
+    pub(crate) fn hand_over_if_possible(&mut self, cause: Cause, ctx: &mut RoleCtx<'_>) {
         if self.begin_hand_over(None, None, ctx).is_ok() {
             tracing::info!("handing leadership over: {cause}");
         }
     }
 
     /// For a server that can go on leading, but cannot take part in the next epoch.
-    pub(crate) fn hand_over_to_quorum(&mut self, cause: Cause, ctx: &mut Ctx<'_>) {
+    pub(crate) fn hand_over_to_quorum(&mut self, cause: Cause, ctx: &mut RoleCtx<'_>) {
         self.hand_over_if_possible(cause, ctx);
         if let Some(hand_over) = &mut self.hand_over {
             hand_over.needs_quorum = true;
@@ -166,7 +166,7 @@ impl Leader {
     }
 
     /// Without heartbeats the leader behaves like Java's, and steps down at the last zxid.
-    pub(super) fn check_zxid_counter(&mut self, ctx: &mut Ctx<'_>) {
+    pub(super) fn check_zxid_counter(&mut self, ctx: &mut RoleCtx<'_>) {
         let last = self.proposals.last();
         let end = ctx.config.counter_end;
         let is_near_end =
@@ -180,7 +180,7 @@ impl Leader {
         &mut self,
         to: Option<ServerId>,
         requester: Option<Requester>,
-        ctx: &mut Ctx<'_>,
+        ctx: &mut RoleCtx<'_>,
     ) -> Result<(), Refusal> {
         if self.serving().is_none() {
             return Err(Refusal::NO_LEADER);
@@ -216,7 +216,7 @@ impl Leader {
         self.reconfig.is_some() || self.overlap.is_some() || self.successor.is_some()
     }
 
-    fn check_successor(&self, server: ServerId, ctx: &Ctx<'_>) -> Result<(), Refusal> {
+    fn check_successor(&self, server: ServerId, ctx: &RoleCtx<'_>) -> Result<(), Refusal> {
         let quorum = ctx.configs.quorum();
         let follows = |learner: &LearnerLink| learner.is_follower(server) && learner.is_live();
         if !ctx.configs.committed().servers.contains_key(&server) {
@@ -231,7 +231,7 @@ impl Leader {
     }
 
     /// The round trip shows that a candidate is alive, which ACKs cannot in an idle ensemble.
-    fn offer(&self, to: Option<ServerId>, ctx: &mut Ctx<'_>) -> Result<Phase, Refusal> {
+    fn offer(&self, to: Option<ServerId>, ctx: &mut RoleCtx<'_>) -> Result<Phase, Refusal> {
         let mut candidates = BTreeMap::new();
         for (link, learner) in &self.links {
             let is_candidate = learner.is_live()
@@ -239,7 +239,7 @@ impl Leader {
                 && self.check_successor(learner.server, ctx).is_ok();
             if is_candidate {
                 candidates.insert(learner.server, false);
-                let offer = HandOverMessage::Offer(attempt(ctx.now));
+                let offer = HandOverMessage::Offer(offer_number(ctx.now));
                 ctx.send(*link, offer.to_packet());
             }
         }
@@ -251,9 +251,9 @@ impl Leader {
         Ok(Phase::Offering { zxid, candidates })
     }
 
-    pub(crate) fn offer_accepted(&mut self, link: LinkId, number: i64) {
+    pub(crate) fn on_offer_accepted(&mut self, link: LinkId, number: i64) {
         if let Some(hand_over) = &mut self.hand_over
-            && attempt(hand_over.since) == number
+            && offer_number(hand_over.since) == number
             && let Phase::Offering { candidates, .. } = &mut hand_over.phase
             && let Some(learner) = self.links.get(&link)
             && let Some(has_accepted) = candidates.get_mut(&learner.server)
@@ -262,7 +262,7 @@ impl Leader {
         }
     }
 
-    pub(crate) fn prep_paused(&mut self, last: Zxid) {
+    pub(crate) fn on_prep_paused(&mut self, last: Zxid) {
         if let Some(hand_over) = &mut self.hand_over
             && let Phase::Draining { prepared, .. } = &mut hand_over.phase
             && last.epoch() == self.epoch
@@ -273,7 +273,7 @@ impl Leader {
 
     /// Moves a hand-over to its next phase, or abandons it. Returns an error when this server's
     /// role ends. Call after every input.
-    pub(crate) fn advance_hand_over(&mut self, ctx: &mut Ctx<'_>) -> Result<(), End> {
+    pub(crate) fn advance_hand_over(&mut self, ctx: &mut RoleCtx<'_>) -> Result<(), End> {
         let Some(mut hand_over) = self.hand_over.take() else {
             return Ok(());
         };
@@ -287,7 +287,7 @@ impl Leader {
                 if is_late {
                     return Err(End::Designated(successor));
                 }
-                return self.end();
+                return self.end_if_learners_left();
             }
             _ if self.is_reconfiguring() => Err(Refusal::IN_PROGRESS),
             Phase::Offering {
@@ -363,7 +363,7 @@ impl Leader {
         &self,
         successor: Option<ServerId>,
         prepared: Option<Zxid>,
-        ctx: &Ctx<'_>,
+        ctx: &RoleCtx<'_>,
     ) -> Result<bool, Refusal> {
         let last = self.proposals.last();
         let is_logged = match successor {
@@ -383,7 +383,7 @@ impl Leader {
 
     /// The learners close their links when they have read the packet. Closing the links here could
     /// discard the packet.
-    fn announce(&mut self, successor: ServerId, ctx: &mut Ctx<'_>) -> Phase {
+    fn announce(&mut self, successor: ServerId, ctx: &mut RoleCtx<'_>) -> Phase {
         tracing::info!("server {successor} is the next leader");
         for link in links_where(&self.links, |one| !one.is_live() || one.trailer.is_none()) {
             self.forget(link);
@@ -393,17 +393,17 @@ impl Leader {
         for link in self.links.keys() {
             ctx.send(*link, HandOverMessage::Designate(successor).to_packet());
         }
-        self.hand_over(successor, ctx);
+        self.set_successor(successor, ctx);
         Phase::Announced(successor)
     }
 }
 
 /// Identifies the offers made at this time.
-fn attempt(since: PeerTime) -> i64 {
+fn offer_number(since: PeerTime) -> i64 {
     since.as_millis()
 }
 
-fn drain(successor: Option<ServerId>, ctx: &mut Ctx<'_>) -> Phase {
+fn drain(successor: Option<ServerId>, ctx: &mut RoleCtx<'_>) -> Phase {
     ctx.out.push(Output::PausePrep);
     Phase::Draining {
         successor,
@@ -411,7 +411,7 @@ fn drain(successor: Option<ServerId>, ctx: &mut Ctx<'_>) -> Phase {
     }
 }
 
-fn abandon(hand_over: &HandOver, why: Refusal, ctx: &mut Ctx<'_>) {
+fn abandon(hand_over: &HandOver, why: Refusal, ctx: &mut RoleCtx<'_>) {
     tracing::warn!("hand-over abandoned: {why}");
     if let Phase::Draining { .. } = hand_over.phase {
         ctx.out.push(Output::ResumePrep);

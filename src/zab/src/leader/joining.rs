@@ -8,13 +8,13 @@ use proto::additions::identity::EnsembleId;
 use proto::quorum::{LearnerInfo, PacketKind, QuorumPacket};
 
 use super::{Leader, Phase};
-use crate::election::Counting;
+use crate::election::QuorumRule;
 use crate::errors::CloseReason;
 use crate::learner_link::{
     Links, Phase as LinkPhase, check_versions, decided_id_conflicts, of_server,
 };
 use crate::learner_master::LearnerMaster;
-use crate::role::{Ctx, End, with_txn};
+use crate::role::{ALREADY_ACCEPTED, End, RoleCtx, with_txn};
 use crate::{HistoryForm, LearnerStatus, identity, vote};
 
 impl LearnerMaster for Leader {
@@ -41,11 +41,11 @@ impl LearnerMaster for Leader {
         self.syncs.forget(link);
     }
 
-    fn greeted(
+    fn on_greeting(
         &mut self,
         link: LinkId,
         packet: &QuorumPacket,
-        ctx: &mut Ctx<'_>,
+        ctx: &mut RoleCtx<'_>,
     ) -> Result<(), CloseReason> {
         let is_observer = match packet.kind {
             PacketKind::FOLLOWERINFO => false,
@@ -62,8 +62,8 @@ impl LearnerMaster for Leader {
             Some(info) if info.serverid == self.id => return Err(CloseReason::OwnServerId),
             Some(info) => info.serverid,
             None => {
-                self.anonymous -= 1;
-                ServerId(self.anonymous)
+                self.last_anonymous_id -= 1;
+                ServerId(self.last_anonymous_id)
             }
         };
 
@@ -82,21 +82,21 @@ impl LearnerMaster for Leader {
 
         if self.phase == Phase::CollectingEpochs {
             self.epoch = self.epoch.max(accepted.next());
-            if self.counting.includes(is_observer) {
+            if self.quorum_rule.includes(is_observer) {
                 self.epochs_from.insert(server);
             }
         } else if self.phase != Phase::AcceptingEpoch {
-            self.leader_info(link, ctx);
+            self.send_leader_info(link, ctx);
         }
 
         if info.is_some_and(|info| info.config_version == ctx.configs.committed().version) {
-            self.knows_config(server, ctx);
+            self.on_config_known(server, ctx);
         }
         Ok(())
     }
 
-    fn complete_sync(&mut self, link: LinkId, after: Zxid, ctx: &mut Ctx<'_>) {
-        let readable = self.readable(ctx);
+    fn complete_sync(&mut self, link: LinkId, after: Zxid, ctx: &mut RoleCtx<'_>) {
+        let readable = self.last_readable(ctx);
         let end = self.committed_for(link);
         let Some(learner) = self.links.get_mut(&link) else {
             return;
@@ -116,13 +116,16 @@ impl LearnerMaster for Leader {
             Phase::Serving => ctx.configs.committed(),
             _ => ctx.configs.last_seen(),
         };
-        ctx.send(link, learner.new_leader(self.epoch, config, end, ctx.disk));
+        ctx.send(
+            link,
+            learner.prepare_new_leader(self.epoch, config, end, ctx.disk),
+        );
         learner.heard = ctx.now;
     }
 
-    fn sent(&mut self, link: LinkId, now: PeerTime) {
+    fn on_transfer_sent(&mut self, link: LinkId, now: PeerTime) {
         if let Some(learner) = self.links.get_mut(&link) {
-            learner.sent(now);
+            learner.on_transfer_sent(now);
             // Extends the wait for a quorum, but only for a voter. Observers that come and go must
             // not keep the leader from giving up.
             if self.phase == Phase::Synchronising && !learner.is_observer {
@@ -134,7 +137,7 @@ impl LearnerMaster for Leader {
 
 impl Leader {
     /// Resolves conflicts where a new learner has the same server id as an older connection.
-    pub(super) fn resolve_id_conflicts(&mut self, ctx: &mut Ctx<'_>) -> Result<(), End> {
+    pub(super) fn resolve_id_conflicts(&mut self, ctx: &mut RoleCtx<'_>) -> Result<(), End> {
         for conflict in decided_id_conflicts(&self.links, ctx.now, ctx.config) {
             self.resolve_id_conflict(&conflict, ctx);
             self.check_epoch(conflict.link, conflict.greeting.zxid.epoch(), ctx)?;
@@ -148,7 +151,7 @@ impl Leader {
         &self,
         link: LinkId,
         accepted: Epoch,
-        ctx: &Ctx<'_>,
+        ctx: &RoleCtx<'_>,
     ) -> Result<(), End> {
         let Some(learner) = self.links.get(&link) else {
             return Ok(());
@@ -163,7 +166,7 @@ impl Leader {
         }
     }
 
-    pub(super) fn leader_info(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
+    pub(super) fn send_leader_info(&mut self, link: LinkId, ctx: &mut RoleCtx<'_>) {
         let timeline = self.timeline(ctx);
         if let Some(learner) = self.links.get_mut(&link) {
             learner.heard = ctx.now;
@@ -171,11 +174,11 @@ impl Leader {
         }
     }
 
-    pub(super) fn promised(
+    pub(super) fn on_ack_epoch(
         &mut self,
         link: LinkId,
         packet: &QuorumPacket,
-        ctx: &mut Ctx<'_>,
+        ctx: &mut RoleCtx<'_>,
     ) -> Result<(), CloseReason> {
         if packet.kind != PacketKind::ACKEPOCH {
             return Err(CloseReason::UnexpectedPacket {
@@ -191,13 +194,13 @@ impl Leader {
         };
         learner.phase = LinkPhase::Promised(zxid);
 
-        // A learner sends -1 if it had accepted this epoch before, perhaps from another leader.
+        // A learner may have accepted this epoch before, perhaps from another leader.
         // Counting that promise could give the epoch two leaders (P1).
-        let is_first_promise = current != -1;
+        let is_first_promise = current != ALREADY_ACCEPTED;
         if self.phase == Phase::CollectingPromises && is_first_promise {
             let reports_history = zxid != Zxid::NONE;
             // The current epoch of a voter that has lost data stands for no history.
-            let is_excused = !reports_history && self.counting != Counting::IntactVoters;
+            let is_excused = !reports_history && self.quorum_rule != QuorumRule::IntactVoters;
             let is_ahead = (Epoch(current.into()), zxid) > self.credentials;
             if is_ahead && !is_excused {
                 // This learner will never count towards this epoch, and would win an election.
@@ -213,7 +216,7 @@ impl Leader {
             // A learner that reports no history may have had a committed write that this leader
             // lacks (P2). So its promise counts only if it is excused.
             let may_count = reports_history || is_excused;
-            if may_count && self.counting.includes(learner.is_observer) {
+            if may_count && self.quorum_rule.includes(learner.is_observer) {
                 self.promises_from.insert(learner.server);
                 let brought = learner
                     .summary()
@@ -232,7 +235,7 @@ impl Leader {
     /// The ensemble that this leader's copy continues, so that the absent members can rejoin. That
     /// is safe in an unused epoch. A copy that owes its quorum to empty voters continues none, so
     /// that the absent members keep their data.
-    pub(super) fn continued_ensemble(&self, ctx: &Ctx<'_>) -> Option<EnsembleId> {
+    pub(super) fn continued_ensemble(&self, ctx: &RoleCtx<'_>) -> Option<EnsembleId> {
         let own = ctx.disk.standing().copy_of()?;
 
         let copy_of = |id| {
@@ -241,12 +244,12 @@ impl Leader {
         };
         let has_copy = |id| id == self.id || copy_of(id) == Some(own);
         let may_continue =
-            self.counting == Counting::AllVoters || ctx.configs.quorum().met(has_copy);
+            self.quorum_rule == QuorumRule::AllVoters || ctx.configs.quorum().met(has_copy);
         may_continue.then_some(own)
     }
 
     /// A Ferrokeeper learner stores the identity before it acknowledges NEWLEADER.
-    pub(super) fn confirm_identity(&self, ctx: &mut Ctx<'_>) {
+    pub(super) fn confirm_identity(&self, ctx: &mut RoleCtx<'_>) {
         let has_stored = |id: ServerId| {
             let learner = of_server(&self.links, id).map(|(_, learner)| learner);
             id == self.id || learner.is_some_and(|link| link.is_synced() && link.trailer.is_some())
@@ -257,7 +260,7 @@ impl Leader {
     }
 
     /// Notes how far each voter's disk has the committed history. The next ping tells the learners.
-    pub(super) fn note_positions(&self, ctx: &mut Ctx<'_>) {
+    pub(super) fn note_positions(&self, ctx: &mut RoleCtx<'_>) {
         let Some(epoch) = self.serving() else { return };
 
         let followers = self.links.values().filter(|learner| !learner.is_observer);
@@ -276,7 +279,7 @@ impl Leader {
 
     /// The last committed zxid that can be read from the log. Before this server serves, that is
     /// the end of the log.
-    pub(super) fn readable(&self, ctx: &Ctx<'_>) -> Zxid {
+    pub(super) fn last_readable(&self, ctx: &RoleCtx<'_>) -> Zxid {
         self.proposals.committed().min(ctx.disk.durable())
     }
 
@@ -287,7 +290,7 @@ impl Leader {
         &mut self,
         link: LinkId,
         zxid: Zxid,
-        ctx: &mut Ctx<'_>,
+        ctx: &mut RoleCtx<'_>,
     ) -> Result<(), CloseReason> {
         let end = self.committed_for(link);
         let Some(learner) = self.links.get(&link) else {
@@ -309,11 +312,11 @@ impl Leader {
         self.open_sync(link, plan, end, ctx)
     }
 
-    pub(super) fn syncing(
+    pub(super) fn on_packet_while_syncing(
         &mut self,
         link: LinkId,
         packet: &QuorumPacket,
-        ctx: &mut Ctx<'_>,
+        ctx: &mut RoleCtx<'_>,
     ) -> Result<(), CloseReason> {
         let zxid = packet.zxid;
         let Some(learner) = self.links.get_mut(&link) else {
@@ -342,7 +345,7 @@ impl Leader {
         learner.phase = LinkPhase::Synced { position };
         self.links_changed = true;
         // Observers are added as well, because a newer configuration may make them voters.
-        self.history_at.insert(learner.server);
+        self.synced_members.insert(learner.server);
 
         if self.phase == Phase::Serving {
             self.note_positions(ctx);
@@ -354,8 +357,8 @@ impl Leader {
     }
 
     /// Sends UPTODATE, then what was held back since NEWLEADER.
-    pub(super) fn go_live(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
-        let readable = self.readable(ctx);
+    pub(super) fn go_live(&mut self, link: LinkId, ctx: &mut RoleCtx<'_>) {
+        let readable = self.last_readable(ctx);
         let Some(learner) = self.links.get_mut(&link) else {
             return;
         };

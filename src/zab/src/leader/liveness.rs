@@ -12,11 +12,11 @@ use crate::errors::{Cause, CloseReason};
 use crate::heartbeat::Heartbeat;
 use crate::learner_link::{LearnerLink, Phase as LinkPhase, links_where, of_server};
 use crate::learner_master::LearnerMaster;
-use crate::role::{Ctx, End};
+use crate::role::{End, RoleCtx};
 
 impl Leader {
     /// Call when the epoch is established.
-    pub(super) fn start_heartbeats(&mut self, ctx: &mut Ctx<'_>) {
+    pub(super) fn start_heartbeats(&mut self, ctx: &mut RoleCtx<'_>) {
         ctx.tell_leases(leases::Input::Lead);
         if ctx.config.heartbeat.is_some() {
             ctx.detector.role_timed_out = false;
@@ -24,7 +24,7 @@ impl Leader {
         }
     }
 
-    pub(super) fn heartbeat(&mut self, ctx: &mut Ctx<'_>) -> Result<(), End> {
+    pub(super) fn send_heartbeat_if_due(&mut self, ctx: &mut RoleCtx<'_>) -> Result<(), End> {
         let due = self.next_heartbeat.filter(|at| *at <= ctx.now);
         let Some((heartbeat, due)) = ctx.config.heartbeat.zip(due) else {
             return Ok(());
@@ -42,9 +42,9 @@ impl Leader {
     }
 
     /// A live learner responded to a ping.
-    pub(super) fn heartbeat_response(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
+    pub(super) fn ping_soon_if_lease_is_awaited(&mut self, link: LinkId, ctx: &mut RoleCtx<'_>) {
         if let Some(learner) = self.links.get_mut(&link)
-            && learner.responded(link, ctx)
+            && learner.on_ping_response(link, ctx)
         {
             // The lease needs a ping that is later than this response.
             self.next_heartbeat = self.next_heartbeat.min(Some(ctx.now + millis(1)));
@@ -52,7 +52,7 @@ impl Leader {
     }
 
     /// The learner is alive, but this server is too busy to read.
-    pub(crate) fn unread(&mut self, link: LinkId, now: PeerTime) {
+    pub(crate) fn on_bytes_unread(&mut self, link: LinkId, now: PeerTime) {
         if let Some(learner) = self.links.get_mut(&link) {
             learner.unread_at = now;
         }
@@ -64,7 +64,7 @@ impl Leader {
     ///
     /// Followers that close their links after a silence are electing another leader. Waiting for
     /// them would only keep this server's clients without responses, because the lease has run out.
-    fn watch_quorum(&mut self, heartbeat: Heartbeat, ctx: &mut Ctx<'_>) -> Result<(), End> {
+    fn watch_quorum(&mut self, heartbeat: Heartbeat, ctx: &mut RoleCtx<'_>) -> Result<(), End> {
         let is_heard = |learner: &LearnerLink| {
             !learner.is_live()
                 || ctx.now <= learner.heard.max(learner.unread_at) + heartbeat.timeout
@@ -111,7 +111,7 @@ impl Leader {
         }
     }
 
-    pub(super) fn ping(&mut self, whom: impl Fn(&LearnerLink) -> bool, ctx: &mut Ctx<'_>) {
+    pub(super) fn ping(&mut self, whom: impl Fn(&LearnerLink) -> bool, ctx: &mut RoleCtx<'_>) {
         self.pinged += 1;
         let last = self.proposals.last();
         let last = match self.phase {
@@ -133,7 +133,7 @@ impl Leader {
     /// A learner answered a ping, and has received everything up to the response's zxid. The
     /// learner's ACK timeout starts now and no earlier, because a proposal may be queued behind
     /// everything else that the follower was missing.
-    pub(super) fn received(&mut self, link: LinkId, pinged: Zxid, now: PeerTime) {
+    pub(super) fn start_ack_timeout(&mut self, link: LinkId, pinged: Zxid, now: PeerTime) {
         let received = pinged.min(self.proposals.last());
         if let Some(learner) = self.links.get_mut(&link)
             && let LinkPhase::Live { acked, ack_due } = &mut learner.phase
@@ -147,7 +147,7 @@ impl Leader {
     }
 
     /// Disconnects followers whose ACKs are overdue by `syncLimit`.
-    pub(super) fn disconnect_laggards(&mut self, ctx: &mut Ctx<'_>) {
+    pub(super) fn disconnect_laggards(&mut self, ctx: &mut RoleCtx<'_>) {
         let is_overdue = |learner: &LearnerLink| match learner.phase {
             LinkPhase::Live {
                 ack_due: Some((_, since)),
@@ -161,7 +161,7 @@ impl Leader {
     }
 
     /// Whether the live followers are a quorum without this server.
-    pub(crate) fn has_quorum_without_self(&self, ctx: &Ctx<'_>) -> bool {
+    pub(crate) fn has_quorum_without_self(&self, ctx: &RoleCtx<'_>) -> bool {
         let follows = |id: ServerId| {
             let mut links = self.links.values();
             links.any(|learner| learner.is_follower(id) && learner.is_live())
@@ -172,7 +172,7 @@ impl Leader {
     }
 
     /// Checks once a tick whether a quorum is alive.
-    pub(super) fn check_quorum(&self, ctx: &Ctx<'_>) -> Result<(), End> {
+    pub(super) fn check_quorum(&self, ctx: &RoleCtx<'_>) -> Result<(), End> {
         if self.phase != Phase::Serving || !self.passes.is_multiple_of(2) {
             return Ok(());
         }

@@ -41,12 +41,12 @@ use proto::quorum::{PacketKind, QuorumPacket};
 use reconfig::Overlap;
 use syncs::Syncs;
 
-use crate::election::Counting;
+use crate::election::QuorumRule;
 use crate::errors::{Cause, CloseReason};
 use crate::learner_link::{LearnerLink, Links, Phase as LinkPhase, links_where};
 use crate::learner_master::LearnerMaster;
 use crate::proposals::Proposals;
-use crate::role::{Ctx, End};
+use crate::role::{End, RoleCtx};
 use crate::{Mark, Output, PeerConfig, Write, identity, recovery};
 
 #[derive(Debug)]
@@ -62,12 +62,12 @@ pub(super) struct Leader {
     /// The current epoch and last zxid when this leader started. A learner that is ahead of them
     /// should lead instead.
     credentials: (Epoch, Zxid),
-    counting: Counting,
+    quorum_rule: QuorumRule,
     /// Voters that reported their accepted epoch, that accepted the new epoch, and that have the
     /// initial history. Each set can include this server.
     epochs_from: BTreeSet<ServerId>,
     promises_from: BTreeSet<ServerId>,
-    history_at: BTreeSet<ServerId>,
+    synced_members: BTreeSet<ServerId>,
     /// The identities of the voters that accepted the new epoch, whose links may have closed since.
     identities: BTreeMap<ServerId, Identity>,
     /// When a voter that elected this server first withdrew its vote.
@@ -103,7 +103,7 @@ pub(super) struct Leader {
     heartbeats_without_quorum: u32,
     /// The last heartbeat that found this server or its quorum silent for the failure timeout.
     silent_at: Option<PeerTime>,
-    anonymous: i64,
+    last_anonymous_id: i64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,8 +130,8 @@ impl Leader {
     pub(super) fn new(
         floor: Epoch,
         attempts: u32,
-        counting: Counting,
-        ctx: &mut Ctx<'_>,
+        quorum_rule: QuorumRule,
+        ctx: &mut RoleCtx<'_>,
     ) -> Leader {
         let id = ctx.config.id;
         let history = ctx.disk.log().last();
@@ -142,11 +142,11 @@ impl Leader {
             .map_or(ctx.disk.current_epoch(), Zxid::epoch);
 
         // The leader's own promise counts like that of a learner.
-        let counts = counting != Counting::IntactVoters || ctx.disk.standing().has_vote();
+        let counts = quorum_rule != QuorumRule::IntactVoters || ctx.disk.standing().has_vote();
         let own = BTreeSet::from_iter(counts.then_some(id));
 
         let may_have_forgotten_epochs =
-            counting == Counting::AllVoters || ctx.disk.standing().copy_of().is_some();
+            quorum_rule == QuorumRule::AllVoters || ctx.disk.standing().copy_of().is_some();
         let skipped = if may_have_forgotten_epochs {
             FORGOTTEN_EPOCHS_MAX
         } else {
@@ -160,10 +160,10 @@ impl Leader {
             epoch: Epoch(ctx.disk.accepted_epoch().max(floor).0 + 1 + skipped),
             tag: draw_tag(ctx),
             credentials: (current_epoch, history),
-            counting,
+            quorum_rule,
             epochs_from: own.clone(),
             promises_from: own,
-            history_at: BTreeSet::new(),
+            synced_members: BTreeSet::new(),
             identities: BTreeMap::new(),
             vote_withdrawn_at: None,
             newer_history_at: None,
@@ -184,7 +184,7 @@ impl Leader {
             next_heartbeat: None,
             heartbeats_without_quorum: 0,
             silent_at: None,
-            anonymous: 0,
+            last_anonymous_id: 0,
         }
     }
 
@@ -193,7 +193,7 @@ impl Leader {
     }
 
     /// The timeline that ends with this leader's epoch.
-    fn timeline(&self, ctx: &Ctx<'_>) -> Timeline {
+    fn timeline(&self, ctx: &RoleCtx<'_>) -> Timeline {
         ctx.disk.lineage().continued_by(TaggedEpoch {
             epoch: self.epoch,
             tag: self.tag,
@@ -232,21 +232,21 @@ impl Leader {
         }
     }
 
-    pub(super) fn accepted(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
+    pub(super) fn on_accepted(&mut self, link: LinkId, ctx: &mut RoleCtx<'_>) {
         self.links.insert(link, LearnerLink::new(ctx.now));
     }
 
-    pub(super) fn down(&mut self, link: LinkId, ctx: &mut Ctx<'_>) -> Result<(), End> {
+    pub(super) fn on_link_down(&mut self, link: LinkId, ctx: &mut RoleCtx<'_>) -> Result<(), End> {
         self.forget(link);
         self.resolve_id_conflicts(ctx)?;
-        self.end()
+        self.end_if_learners_left()
     }
 
-    pub(super) fn packet(
+    pub(super) fn on_packet(
         &mut self,
         link: LinkId,
         packet: QuorumPacket,
-        ctx: &mut Ctx<'_>,
+        ctx: &mut RoleCtx<'_>,
     ) -> Result<(), End> {
         let Some(learner) = self.links.get_mut(&link) else {
             return Ok(());
@@ -255,19 +255,19 @@ impl Leader {
 
         let result = match learner.phase {
             LinkPhase::Connected => {
-                let result = self.greeted(link, &packet, ctx);
+                let result = self.on_greeting(link, &packet, ctx);
                 self.check_epoch(link, packet.zxid.epoch(), ctx)?;
                 result
             }
-            LinkPhase::Promising => self.promised(link, &packet, ctx),
+            LinkPhase::Promising => self.on_ack_epoch(link, &packet, ctx),
             LinkPhase::Greeted | LinkPhase::Promised(_) | LinkPhase::Receiving => {
                 Err(CloseReason::PacketBeforeReply(packet.kind))
             }
-            LinkPhase::Syncing { .. } => self.syncing(link, &packet, ctx),
+            LinkPhase::Syncing { .. } => self.on_packet_while_syncing(link, &packet, ctx),
             // Further ACKs are for the history, which the ACK of NEWLEADER covers.
             LinkPhase::Synced { .. } => Ok(()),
             LinkPhase::Live { .. } => match packet.kind {
-                PacketKind::ACK => self.acked_proposal(link, packet.zxid, ctx),
+                PacketKind::ACK => self.on_ack(link, packet.zxid, ctx),
                 PacketKind::REQUEST
                 | PacketKind::REVALIDATE
                 | PacketKind::PING
@@ -277,9 +277,9 @@ impl Leader {
                     let is_response = packet.kind == PacketKind::PING && zxid != Zxid::NONE;
                     ctx.out.push(Output::Forwarded(link, packet));
                     if is_response {
-                        self.received(link, zxid, ctx.now);
-                        self.heartbeat_response(link, ctx);
-                        self.ping_answered(link, ctx);
+                        self.start_ack_timeout(link, zxid, ctx.now);
+                        self.ping_soon_if_lease_is_awaited(link, ctx);
+                        self.count_ping_response(link, ctx);
                     }
                     Ok(())
                 }
@@ -297,14 +297,14 @@ impl Leader {
     /// A voter that elected this server now votes for another server, or in another round. The
     /// others will probably elect a different leader without notifying this one, so it only waits
     /// for voters that are already connecting.
-    pub(super) fn vote_withdrawn(&mut self, now: PeerTime) {
+    pub(super) fn on_vote_withdrawn(&mut self, now: PeerTime) {
         self.vote_withdrawn_at.get_or_insert(now);
     }
 
     /// A voter that elected this server is LOOKING again, so it will not join. Gives up if the
     /// quorum has been missing for too long, because other voters may be waiting in vain.
     /// Corresponds to Java's `Leader.reportLookingSid`.
-    pub(super) fn voter_looks(&self, voter: ServerId, ctx: &Ctx<'_>) -> Result<(), End> {
+    pub(super) fn on_voter_looking(&self, voter: ServerId, ctx: &RoleCtx<'_>) -> Result<(), End> {
         let is_too_long = |max: Duration| ctx.now > self.since + max;
         if self.phase == Phase::CollectingEpochs
             && ctx.config.epoch_wait_max.is_some_and(is_too_long)
@@ -316,19 +316,19 @@ impl Leader {
     }
 
     /// The disk finished a write.
-    pub(super) fn persisted(&mut self, mark: Mark, ctx: &mut Ctx<'_>) -> Result<(), End> {
+    pub(super) fn on_persisted(&mut self, mark: Mark, ctx: &mut RoleCtx<'_>) -> Result<(), End> {
         match (self.phase, mark) {
             (Phase::AcceptingEpoch, Mark::AcceptedEpoch(epoch)) if epoch == self.epoch => {
                 self.enter(Phase::CollectingPromises, ctx);
-                self.number_first_config(ctx);
+                self.assign_first_config_version(ctx);
                 let waiting =
                     links_where(&self.links, |learner| learner.phase == LinkPhase::Greeted);
                 for link in waiting {
-                    self.leader_info(link, ctx);
+                    self.send_leader_info(link, ctx);
                 }
             }
             (Phase::Synchronising, Mark::CurrentEpoch(epoch)) if epoch == self.epoch => {
-                self.history_at.insert(self.id);
+                self.synced_members.insert(self.id);
             }
             (Phase::Serving, Mark::Log(durable)) => {
                 self.advance_commit(ctx);
@@ -339,24 +339,24 @@ impl Leader {
         }
 
         self.advance(ctx);
-        self.end()
+        self.end_if_learners_left()
     }
 
-    fn enter(&mut self, phase: Phase, ctx: &Ctx<'_>) {
+    fn enter(&mut self, phase: Phase, ctx: &RoleCtx<'_>) {
         self.phase = phase;
         self.since = ctx.now;
     }
 
     /// Enters the next phase if a quorum has agreed. A sole voter does so immediately.
-    pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>) {
-        let counting = self.counting;
-        let enough = |set: &BTreeSet<ServerId>, ctx: &Ctx<'_>| match counting {
-            Counting::AllVoters => ctx.configs.all_voters(|id| set.contains(&id)),
-            Counting::IntactVoters | Counting::AnyQuorum => {
+    pub(super) fn advance(&mut self, ctx: &mut RoleCtx<'_>) {
+        let quorum_rule = self.quorum_rule;
+        let enough = |set: &BTreeSet<ServerId>, ctx: &RoleCtx<'_>| match quorum_rule {
+            QuorumRule::AllVoters => ctx.configs.all_voters(|id| set.contains(&id)),
+            QuorumRule::IntactVoters | QuorumRule::AnyQuorum => {
                 ctx.configs.quorum().met(|id| set.contains(&id))
             }
         };
-        let has_history = |id| self.history_at.contains(&id);
+        let has_history = |id| self.synced_members.contains(&id);
 
         match self.phase {
             Phase::CollectingEpochs if enough(&self.epochs_from, ctx) => {
@@ -365,7 +365,7 @@ impl Leader {
             }
             Phase::CollectingPromises if enough(&self.promises_from, ctx) => {
                 self.enter(Phase::StoringRecord, ctx);
-                ctx.disk.fenced_since = crate::fencing::fenced_since(self.epoch, counting, ctx);
+                ctx.disk.fenced_since = crate::fencing::fenced_since(self.epoch, quorum_rule, ctx);
 
                 let continued = self.continued_ensemble(ctx);
                 identity::choose(self.identities.values().copied(), continued, ctx);
@@ -387,7 +387,7 @@ impl Leader {
 
     /// Stores the timeline and the current epoch. The learners synchronise meanwhile, as in Java,
     /// and make the same two writes. So the timeline adds no wait for a disk to a failover.
-    fn enter_epoch(&mut self, ctx: &mut Ctx<'_>) {
+    fn enter_epoch(&mut self, ctx: &mut RoleCtx<'_>) {
         self.enter(Phase::Synchronising, ctx);
 
         let timeline = self.timeline(ctx);
@@ -411,7 +411,7 @@ impl Leader {
 
     /// A quorum has this leader's initial history, so that history is committed and the epoch is
     /// established.
-    fn activate(&mut self, ctx: &mut Ctx<'_>) {
+    fn activate(&mut self, ctx: &mut RoleCtx<'_>) {
         self.enter(Phase::Serving, ctx);
         let history = self.proposals.last();
         assert_eq!(
@@ -429,9 +429,9 @@ impl Leader {
         self.confirm_identity(ctx);
 
         if let Some(config) = ctx.configs.newer().cloned() {
-            let designated = self.designated(history, &config, ctx);
+            let designated = self.choose_leader_under(history, &config, ctx);
             ctx.configs.commit(config, ctx.disk, ctx.out);
-            self.hand_over(designated, ctx);
+            self.set_successor(designated, ctx);
         }
 
         self.note_positions(ctx);
@@ -447,13 +447,13 @@ impl Leader {
         }
     }
 
-    pub(super) fn tick(&mut self, ctx: &mut Ctx<'_>) -> Result<(), End> {
+    pub(super) fn tick(&mut self, ctx: &mut RoleCtx<'_>) -> Result<(), End> {
         let gives_up_at = self.gives_up_at(ctx.config);
         if gives_up_at.is_some_and(|at| at <= ctx.now) {
             return End::look(Cause::QuorumLate);
         }
 
-        self.heartbeat(ctx)?;
+        self.send_heartbeat_if_due(ctx)?;
         if ctx.now >= self.next_pass {
             self.next_pass = ctx.now + ctx.config.half_tick();
             self.passes += 1;
@@ -473,11 +473,11 @@ impl Leader {
         }
 
         self.advance(ctx);
-        self.end()
+        self.end_if_learners_left()
     }
 
     /// Hands over to the successor once no learner is connected.
-    fn end(&self) -> Result<(), End> {
+    fn end_if_learners_left(&self) -> Result<(), End> {
         match self.successor {
             Some(designated) if self.links.is_empty() => Err(End::Designated(designated)),
             _ => Ok(()),
@@ -489,7 +489,7 @@ impl Leader {
 ///
 /// A process leads each epoch only once, so the number alone would do. The time tells apart two
 /// runs of a virtual machine that was reverted with its memory.
-fn draw_tag(ctx: &Ctx<'_>) -> EpochTag {
+fn draw_tag(ctx: &RoleCtx<'_>) -> EpochTag {
     let time = ctx.now.as_millis().cast_unsigned();
     EpochTag(ctx.config.fresh_identity.0 ^ time)
 }

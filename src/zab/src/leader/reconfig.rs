@@ -14,12 +14,12 @@ use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
 
 use super::Leader;
-use crate::configs::stays;
+use crate::configs::keeps_voting_at_same_address;
 use crate::errors::{Cause, CloseReason};
 use crate::learner_link::{LearnerLink, links_where};
 use crate::learner_master::LearnerMaster;
 use crate::quorum::Quorum;
-use crate::role::{Ctx, End, reconfig_of};
+use crate::role::{End, RoleCtx, reconfig_of};
 use crate::{Output, Txn};
 
 /// Proposals sent after a reconfiguration but before its commit. They still need a quorum of the
@@ -40,21 +40,21 @@ pub(super) struct Overlap {
 
 impl Leader {
     /// Assigns a version to the initial, operator-written configuration.
-    pub(super) fn number_first_config(&mut self, ctx: &mut Ctx<'_>) {
+    pub(super) fn assign_first_config_version(&mut self, ctx: &mut RoleCtx<'_>) {
         if ctx.configs.last_seen().version == Zxid::ZERO {
             let version = Zxid::new(self.epoch, 0);
             let numbered = Membership {
                 version,
                 ..ctx.configs.committed().clone()
             };
-            ctx.configs.see(numbered, ctx.disk, ctx.out);
+            ctx.configs.store_proposed(numbered, ctx.disk, ctx.out);
         }
     }
 
     /// Looks for a reconfiguration among new proposals. The configuration is written before its
     /// transaction, so a server that acknowledges the transaction knows that two quorums are needed
     /// from then on.
-    pub(super) fn see_config(&mut self, txns: &[Txn], ctx: &mut Ctx<'_>) {
+    pub(super) fn note_reconfig(&mut self, txns: &[Txn], ctx: &mut RoleCtx<'_>) {
         if !ctx.config.reconfig_enabled {
             return;
         }
@@ -63,15 +63,15 @@ impl Leader {
         if let Some((zxid, config)) = txns.iter().find_map(of) {
             assert!(self.reconfig.is_none(), "only one reconfig at a time");
             self.reconfig = Some((zxid, config.clone()));
-            ctx.configs.see(config, ctx.disk, ctx.out);
+            ctx.configs.store_proposed(config, ctx.disk, ctx.out);
         }
     }
 
     /// Commits and activates a configuration.
-    pub(super) fn commit_config(&mut self, at: Zxid, config: Membership, ctx: &mut Ctx<'_>) {
+    pub(super) fn commit_config(&mut self, at: Zxid, config: Membership, ctx: &mut RoleCtx<'_>) {
         // The successor and the overlap depend on the old configuration, so they are determined
         // before the commit.
-        let designated = self.designated(at, &config, ctx);
+        let designated = self.choose_leader_under(at, &config, ctx);
         let last = self.proposals.last();
         self.overlap = (last > at).then(|| Overlap {
             old: ctx.configs.quorum().clone(),
@@ -103,14 +103,14 @@ impl Leader {
             }
         }
 
-        self.committed(at, ctx);
-        self.hand_over(designated, ctx);
+        self.deliver_commits(at, ctx);
+        self.set_successor(designated, ctx);
     }
 
     /// How far the leader can commit when a quorum of the active configuration has acknowledged
     /// `to`. If `to` is past the [`Overlap`], that quorum has already persisted the new
     /// configuration, and the old members are no longer needed.
-    pub(super) fn with_old_members(&mut self, to: Zxid, ctx: &Ctx<'_>) -> Zxid {
+    pub(super) fn limit_by_old_quorum(&mut self, to: Zxid, ctx: &RoleCtx<'_>) -> Zxid {
         let Some(mut overlap) = self.overlap.take().filter(|overlap| to <= overlap.last) else {
             return to;
         };
@@ -119,7 +119,7 @@ impl Leader {
             if overlap.informed.contains(&id) {
                 Some(overlap.last)
             } else {
-                self.reached(id, ctx)
+                self.durable_at(id, ctx)
             }
         };
         let of_old = overlap.old.highest_reached(reached).flatten();
@@ -132,7 +132,7 @@ impl Leader {
 
     /// A learner connected with the active configuration. A follower that becomes an observer
     /// disconnects at the commit and returns this way, without sending further ACKs.
-    pub(super) fn knows_config(&mut self, server: ServerId, ctx: &mut Ctx<'_>) {
+    pub(super) fn on_config_known(&mut self, server: ServerId, ctx: &mut RoleCtx<'_>) {
         if let Some(overlap) = &mut self.overlap
             && overlap.old.is_voter(server)
         {
@@ -152,7 +152,7 @@ impl Leader {
 
     /// Steps down if the old members are gone and no later proposal is acknowledged within
     /// `syncLimit`. The next epoch commits the proposals that were waiting for them.
-    pub(super) fn check_overlap(&self, ctx: &Ctx<'_>) -> Result<(), End> {
+    pub(super) fn check_overlap(&self, ctx: &RoleCtx<'_>) -> Result<(), End> {
         let is_late = |overlap: &Overlap| ctx.now > overlap.since + ctx.config.sync_limit;
         if self.successor.is_none() && self.overlap.as_ref().is_some_and(is_late) {
             End::look(Cause::OverlapNotAcknowledged)
@@ -161,7 +161,7 @@ impl Leader {
         }
     }
 
-    pub(super) fn hand_over(&mut self, designated: ServerId, ctx: &Ctx<'_>) {
+    pub(super) fn set_successor(&mut self, designated: ServerId, ctx: &RoleCtx<'_>) {
         if designated != self.id {
             self.successor = Some(designated);
             self.since = ctx.now;
@@ -170,8 +170,13 @@ impl Leader {
 
     /// The leader in the new configuration: this server, if it remains a voter at the same
     /// addresses. Otherwise the voter with the highest acknowledged zxid.
-    pub(super) fn designated(&self, at: Zxid, config: &Membership, ctx: &Ctx<'_>) -> ServerId {
-        if stays(self.id, ctx.configs.committed(), config) {
+    pub(super) fn choose_leader_under(
+        &self,
+        at: Zxid,
+        config: &Membership,
+        ctx: &RoleCtx<'_>,
+    ) -> ServerId {
+        if keeps_voting_at_same_address(self.id, ctx.configs.committed(), config) {
             return self.id;
         }
         let acked = |id: ServerId| self.acked(id).unwrap_or(Zxid::NONE);

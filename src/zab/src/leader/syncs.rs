@@ -16,7 +16,7 @@ use proto::quorum::PacketKind;
 
 use super::{Leader, Phase};
 use crate::learner_link::LearnerLink;
-use crate::role::{Ctx, simple};
+use crate::role::{RoleCtx, bare_packet};
 use crate::{Output, pop_if};
 
 /// A pending sync.
@@ -57,7 +57,7 @@ impl Syncs {
     /// Call before the source gets the commit of `zxid`, which must not overtake an earlier sync.
     /// These syncs need no ping, because the quorum of that commit was in this epoch after they
     /// arrived.
-    pub(super) fn respond_before(&mut self, source: SyncSource, zxid: Zxid, ctx: &mut Ctx<'_>) {
+    pub(super) fn respond_before(&mut self, source: SyncSource, zxid: Zxid, ctx: &mut RoleCtx<'_>) {
         self.respond_while(source, |sync| sync.after < zxid, ctx);
     }
 
@@ -65,7 +65,7 @@ impl Syncs {
         &mut self,
         source: SyncSource,
         is_due: impl Fn(&SyncRequest) -> bool,
-        ctx: &mut Ctx<'_>,
+        ctx: &mut RoleCtx<'_>,
     ) {
         let Some(queue) = self.0.get_mut(&source) else {
             return;
@@ -73,7 +73,7 @@ impl Syncs {
 
         while let Some(sync) = pop_if(queue, &is_due) {
             match source {
-                Some(link) => ctx.send(link, simple(PacketKind::SYNC, Zxid::ZERO)),
+                Some(link) => ctx.send(link, bare_packet(PacketKind::SYNC, Zxid::ZERO)),
                 None => ctx.disk.emit_after(sync.after, Output::SyncedHere, ctx.out),
             }
         }
@@ -86,20 +86,20 @@ impl Syncs {
 }
 
 impl Leader {
-    pub(crate) fn sync(&mut self, link: LinkId, prepared: Zxid, ctx: &mut Ctx<'_>) {
+    pub(crate) fn on_learner_sync(&mut self, link: LinkId, prepared: Zxid, ctx: &mut RoleCtx<'_>) {
         if self.links.get(&link).is_some_and(LearnerLink::is_live) {
-            self.ask_for_sync(Some(link), prepared, ctx);
+            self.enqueue_sync(Some(link), prepared, ctx);
         }
     }
 
-    pub(crate) fn sync_here(&mut self, prepared: Zxid, ctx: &mut Ctx<'_>) {
+    pub(crate) fn on_local_sync(&mut self, prepared: Zxid, ctx: &mut RoleCtx<'_>) {
         // A sync from an earlier epoch is submitted again, or its connection is closed.
         if self.phase == Phase::Serving && prepared.epoch() == self.epoch {
-            self.ask_for_sync(None, prepared, ctx);
+            self.enqueue_sync(None, prepared, ctx);
         }
     }
 
-    fn ask_for_sync(&mut self, source: SyncSource, prepared: Zxid, ctx: &mut Ctx<'_>) {
+    fn enqueue_sync(&mut self, source: SyncSource, prepared: Zxid, ctx: &mut RoleCtx<'_>) {
         // Counter 0 marks the start of an epoch, not a transaction.
         let after = match prepared.counter() {
             0 => self.proposals.last(),
@@ -112,7 +112,7 @@ impl Leader {
             && self.links[&link].is_partner(ctx)
             && !self.syncs.has_pending(link)
         {
-            return ctx.send(link, simple(PacketKind::SYNC, after));
+            return ctx.send(link, bare_packet(PacketKind::SYNC, after));
         }
 
         let queue = self.syncs.0.entry(source).or_default();
@@ -130,7 +130,7 @@ impl Leader {
     }
 
     /// A live learner answered a ping. Learners answer pings in order, so counting is enough.
-    pub(super) fn ping_answered(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
+    pub(super) fn count_ping_response(&mut self, link: LinkId, ctx: &mut RoleCtx<'_>) {
         if let Some(learner) = self.links.get_mut(&link) {
             learner.answered = self.pinged.min(learner.answered + 1);
         }
@@ -138,7 +138,7 @@ impl Leader {
     }
 
     /// Responds to the syncs that are due. Sends the next ping if one is needed.
-    pub(super) fn respond_to_syncs(&mut self, ctx: &mut Ctx<'_>) {
+    pub(super) fn respond_to_syncs(&mut self, ctx: &mut RoleCtx<'_>) {
         if self.syncs.is_empty() {
             return;
         }
@@ -158,7 +158,7 @@ impl Leader {
     }
 
     /// The last ping that a quorum has answered.
-    fn answered_by_quorum(&self, ctx: &Ctx<'_>) -> u64 {
+    fn answered_by_quorum(&self, ctx: &RoleCtx<'_>) -> u64 {
         let answered = |id: ServerId| {
             let mut links = self.links.values();
             if id == self.id {

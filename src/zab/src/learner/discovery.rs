@@ -9,14 +9,14 @@ use proto::additions::standing::Fetch;
 use proto::additions::trailer::{GreetingTrailer, LeaderInfoTrailer};
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
-use super::syncing::Sync;
+use super::syncing::SyncProgress;
 use super::{Learner, Phase};
 use crate::errors::Cause;
-use crate::role::{Ctx, End, packet_out_of_place};
+use crate::role::{ALREADY_ACCEPTED, End, RoleCtx, packet_out_of_place};
 use crate::{Output, Write, identity};
 
 impl Learner {
-    pub(crate) fn connected(&mut self, to: ServerId, link: LinkId, ctx: &mut Ctx<'_>) {
+    pub(crate) fn on_connected(&mut self, to: ServerId, link: LinkId, ctx: &mut RoleCtx<'_>) {
         if to != self.leader || self.link.is_some() {
             ctx.out.push(Output::Close(link));
             return;
@@ -51,11 +51,11 @@ impl Learner {
         ctx.send(link, greeting.with_trailer(&trailer));
     }
 
-    pub(super) fn leader_info(
+    pub(super) fn on_leader_info(
         &mut self,
         link: LinkId,
         packet: &QuorumPacket,
-        ctx: &mut Ctx<'_>,
+        ctx: &mut RoleCtx<'_>,
     ) -> Result<(), End> {
         if packet.kind != PacketKind::LEADERINFO {
             return packet_out_of_place(packet, "waiting for LEADERINFO");
@@ -79,27 +79,28 @@ impl Learner {
             self.phase = Phase::Promising(epoch);
             ctx.disk.write(Write::AcceptedEpoch(epoch), ctx.out);
         } else {
-            // The epoch was already accepted, perhaps from another leader. With -1 this ACKEPOCH
-            // does not count towards a quorum.
-            self.ack_epoch(link, epoch, -1, ctx);
+            // The epoch was already accepted, perhaps from another leader. This ACKEPOCH does not
+            // count towards a quorum.
+            self.send_ack_epoch(link, epoch, ALREADY_ACCEPTED, ctx);
         }
         Ok(())
     }
 
-    pub(super) fn ack_epoch(
+    pub(super) fn send_ack_epoch(
         &mut self,
         link: LinkId,
         epoch: Epoch,
         current: i32,
-        ctx: &mut Ctx<'_>,
+        ctx: &mut RoleCtx<'_>,
     ) {
         // A new leader needs a quorum of ACKEPOCHs, and one that requests a snapshot does not
         // count. If this server cannot use the DIFF or TRUNC that arrives instead, the learner
         // reconnects in the same epoch and requests the snapshot then.
-        let may_count = current != -1;
+        let may_count = current != ALREADY_ACCEPTED;
         let last = ctx.disk.log().last();
         let is_from_backup = ctx.disk.is_from_backup(last);
-        let prefers_snapshot = self.wants_snapshot || ctx.disk.is_outgrown() || is_from_backup;
+        let prefers_snapshot =
+            self.wants_snapshot || ctx.disk.is_log_out_of_space() || is_from_backup;
         let needs_snapshot = ctx.disk.standing().must_fetch() == Fetch::Snapshot;
         self.wants_snapshot = needs_snapshot || (prefers_snapshot && !may_count);
 
@@ -120,7 +121,7 @@ impl Learner {
     /// Call when the leader begins to synchronise, which shows that a quorum has promised its
     /// epoch. The timeline precedes the history, because after a crash the old timeline could give
     /// the leader's transactions a wrong tag.
-    pub(super) fn store_timeline(&mut self, ctx: &mut Ctx<'_>) {
+    pub(super) fn store_timeline(&mut self, ctx: &mut RoleCtx<'_>) {
         let timeline = std::mem::take(&mut self.next_timeline);
         ctx.disk
             .update_record(|record| record.timeline = timeline, ctx.out);
@@ -135,7 +136,7 @@ pub(super) fn begin_sync(
     epoch: Epoch,
     wants_snapshot: bool,
     packet: &QuorumPacket,
-    ctx: &mut Ctx<'_>,
+    ctx: &mut RoleCtx<'_>,
 ) -> Result<Phase, End> {
     let zxid = packet.zxid;
     let last = ctx.disk.log().last();
@@ -165,7 +166,7 @@ pub(super) fn begin_sync(
         }
         // The leader's snapshot may fit where more log does not. A server that is up to date has
         // nothing to append.
-        PacketKind::DIFF | PacketKind::TRUNC if ctx.disk.is_outgrown() && zxid != last => {
+        PacketKind::DIFF | PacketKind::TRUNC if ctx.disk.is_log_out_of_space() && zxid != last => {
             return Err(End::Resync(Cause::LogOutOfSpace));
         }
         PacketKind::DIFF => {}
@@ -186,5 +187,8 @@ pub(super) fn begin_sync(
     }
 
     // What remains of the log is part of the leader's history. It becomes committed at UPTODATE.
-    Ok(Phase::Syncing(Sync::new(epoch, ctx.disk.log().last())))
+    Ok(Phase::Syncing(SyncProgress::new(
+        epoch,
+        ctx.disk.log().last(),
+    )))
 }

@@ -12,7 +12,7 @@ use super::{Learner, Phase};
 use crate::PeerConfig;
 use crate::errors::Cause;
 use crate::heartbeat::Monitor;
-use crate::role::{Ctx, End};
+use crate::role::{End, RoleCtx};
 
 impl Learner {
     /// Call for each packet from the leader. Returns true if the packet restarts `syncLimit`.
@@ -20,7 +20,11 @@ impl Learner {
     /// else.
     /// Lowers the zxid of such a ping to the end of the log, so that the response confirms only
     /// what has arrived.
-    pub(super) fn monitor_packet(&mut self, packet: &mut QuorumPacket, ctx: &mut Ctx<'_>) -> bool {
+    pub(super) fn monitor_packet(
+        &mut self,
+        packet: &mut QuorumPacket,
+        ctx: &mut RoleCtx<'_>,
+    ) -> bool {
         let is_lease = packet.kind == PacketKind::LEASE;
         let lease = if is_lease {
             Lease::from_packet(packet)
@@ -38,14 +42,14 @@ impl Learner {
         }
 
         if let Some(monitor) = &mut self.monitor {
-            monitor.heard(ctx);
+            monitor.on_bytes_read(ctx);
             if let Some(lease) = lease {
                 monitor.renew(lease, ctx);
             } else if is_ping {
-                monitor.responded(ctx.now);
+                monitor.on_ping_response(ctx.now);
             }
             if is_ahead {
-                monitor.overtaken(pinged, ctx.now);
+                monitor.on_ping_ahead(pinged, ctx.now);
             }
         } else if let Phase::Acknowledged(_) = self.phase {
             let both = ctx.config.heartbeat.zip(lease);
@@ -55,7 +59,7 @@ impl Learner {
         !is_lease && !is_ahead && packet.kind != PacketKind::SESSIONS
     }
 
-    pub(crate) fn unread(&mut self, link: LinkId, now: PeerTime) {
+    pub(crate) fn on_bytes_unread(&mut self, link: LinkId, now: PeerTime) {
         if self.link == Some(link)
             && let Some(monitor) = &mut self.monitor
         {
@@ -66,10 +70,10 @@ impl Learner {
     /// Another voter has no leader. If this server hears nothing either, the leader has probably
     /// failed, and the election needs this server's vote. That includes a server that is rejoining
     /// a leader which it has suspected.
-    pub(crate) fn other_voter_looks(&mut self, is_later_round: bool, ctx: &Ctx<'_>) {
+    pub(crate) fn on_other_voter_looking(&mut self, is_later_round: bool, ctx: &RoleCtx<'_>) {
         self.is_leader_doubted |= is_later_round && ctx.detector.suspects(self.leader);
         if let Some(monitor) = &mut self.monitor {
-            monitor.other_voter_looks();
+            monitor.on_other_voter_looking();
         }
     }
 
@@ -91,7 +95,7 @@ impl Learner {
         }
     }
 
-    pub(super) fn check_heartbeats(&mut self, ctx: &mut Ctx<'_>) -> Result<(), End> {
+    pub(super) fn check_heartbeats(&mut self, ctx: &mut RoleCtx<'_>) -> Result<(), End> {
         let deadline = self.heartbeat_deadline(ctx.config);
         if deadline.is_none_or(|at| ctx.now < at) {
             return Ok(());

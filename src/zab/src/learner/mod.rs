@@ -8,7 +8,7 @@
 //! ```text
 //! Dialling -> Greeting -> Promising -> Asking -> Syncing -> Entering -> Acknowledged -> Serving
 //!   FOLLOWERINFO  LEADERINFO  ACKEPOCH  |  ^   NEWLEADER   ACK         UPTODATE
-//!                                       +--+ SNAP: Receiving, and Comparing if the own log goes further
+//!                                       +--+ SNAP: Receiving, and Buffering if the own log goes further
 //! ```
 //! Stricter than Java: a proposal that leaves a gap in the log triggers a snapshot request
 //! (ZOOKEEPER-2846), and everything received during synchronisation is logged before NEWLEADER is
@@ -30,7 +30,7 @@ use proto::additions::timeline::Timeline;
 use proto::additions::trailer::MemberSummary;
 use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
-use syncing::{Comparison, Sync};
+use syncing::{BufferedSync, SyncProgress};
 
 use crate::disk::Disk;
 use crate::errors::Cause;
@@ -39,7 +39,7 @@ use crate::heartbeat::Monitor;
 use crate::learner_master::LearnerMaster;
 use crate::observer::Observer;
 use crate::observer_master::ObserverMaster;
-use crate::role::{Ctx, End, packet_out_of_place, simple};
+use crate::role::{End, RoleCtx, bare_packet, packet_out_of_place};
 use crate::{Mark, Output, Write, identity};
 
 #[derive(Debug)]
@@ -82,11 +82,11 @@ enum Phase {
     /// was lost. With only the snapshot, this server would vote without transactions whose commit
     /// may depend on its ACK. So the server first waits for the transactions that follow the
     /// snapshot.
-    Comparing(Comparison),
-    Syncing(Sync),
+    Buffering(BufferedSync),
+    Syncing(SyncProgress),
     /// NEWLEADER arrived. The history and the current epoch are being written.
-    Entering(Sync),
-    Acknowledged(Sync),
+    Entering(SyncProgress),
+    Acknowledged(SyncProgress),
     Serving(Broadcast),
 }
 
@@ -98,19 +98,20 @@ enum Broadcast {
 
 /// The greeting names a configuration, and the leader relies on this server never voting under an
 /// older one again. That configuration may have come with the notification that ended the election.
-fn dial_once_config_is_durable(leader: ServerId, ctx: &mut Ctx<'_>) {
+fn dial_once_config_is_durable(leader: ServerId, ctx: &mut RoleCtx<'_>) {
     if !ctx.disk.is_writing_committed_config() {
         ctx.out.push(Output::Dial(leader));
     }
 }
 
 impl Learner {
-    pub(super) fn new(leader: ServerId, wants_snapshot: bool, ctx: &mut Ctx<'_>) -> Learner {
+    pub(super) fn new(leader: ServerId, fetch: Fetch, ctx: &mut RoleCtx<'_>) -> Learner {
         dial_once_config_is_durable(leader, ctx);
         Learner {
             leader,
             is_observer: ctx.configs.is_observer(),
-            wants_snapshot: wants_snapshot || ctx.disk.standing().must_fetch() == Fetch::Snapshot,
+            wants_snapshot: fetch == Fetch::Snapshot
+                || ctx.disk.standing().must_fetch() == Fetch::Snapshot,
             began: ctx.now,
             redial_at: None,
             link: None,
@@ -125,33 +126,33 @@ impl Learner {
         }
     }
 
-    pub(super) fn accepted(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
+    pub(super) fn on_accepted(&mut self, link: LinkId, ctx: &mut RoleCtx<'_>) {
         match &mut self.observers {
-            Some(observers) => observers.accepted(link, ctx),
+            Some(observers) => observers.on_accepted(link, ctx),
             None => ctx.out.push(Output::Close(link)),
         }
     }
 
-    pub(super) fn heard(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
+    pub(super) fn on_bytes_read(&mut self, link: LinkId, ctx: &mut RoleCtx<'_>) {
         match &mut self.observers {
             _ if self.link == Some(link) => self.heard_from_leader(ctx),
-            Some(observers) => observers.heard(link, ctx.now),
+            Some(observers) => observers.on_bytes_read(link, ctx.now),
             None => {}
         }
     }
 
-    fn heard_from_leader(&mut self, ctx: &mut Ctx<'_>) {
+    fn heard_from_leader(&mut self, ctx: &mut RoleCtx<'_>) {
         self.heard_at = ctx.now;
         if let Some(monitor) = &mut self.monitor {
-            monitor.heard(ctx);
+            monitor.on_bytes_read(ctx);
         }
     }
 
     /// The leader responded to a sync from an observer that this follower serves.
-    pub(super) fn synced(&mut self, observer: LinkId, ctx: &mut Ctx<'_>) {
+    pub(super) fn on_observer_sync_response(&mut self, observer: LinkId, ctx: &mut RoleCtx<'_>) {
         self.heard_from_leader(ctx);
         if let Some(observers) = &mut self.observers {
-            observers.answered(observer, ctx);
+            observers.respond_to_sync(observer, ctx);
         }
     }
 
@@ -182,13 +183,13 @@ impl Learner {
 
     pub(super) fn deadline(&self, config: &crate::PeerConfig) -> Option<PeerTime> {
         let of_observers = self.observers.as_ref().map(ObserverMaster::deadline);
-        let silent_at = self.silent_at(config).into_iter();
+        let silent_at = self.silence_deadline(config).into_iter();
         let of_heartbeats = self.heartbeat_deadline(config);
         let others = [of_observers, of_heartbeats, self.redial_at];
         silent_at.chain(others.into_iter().flatten()).min()
     }
 
-    fn silent_at(&self, config: &crate::PeerConfig) -> Option<PeerTime> {
+    fn silence_deadline(&self, config: &crate::PeerConfig) -> Option<PeerTime> {
         // The driver enforces the connect limit. This longer timeout is a backstop.
         let dial_limit = config.connect_limit + config.tick;
         let limit = match &self.phase {
@@ -202,8 +203,8 @@ impl Learner {
         Some(self.heard_at + limit)
     }
 
-    pub(super) fn tick(&mut self, ctx: &mut Ctx<'_>) -> Result<(), End> {
-        match self.silent_at(ctx.config) {
+    pub(super) fn tick(&mut self, ctx: &mut RoleCtx<'_>) -> Result<(), End> {
+        match self.silence_deadline(ctx.config) {
             Some(at) if at <= ctx.now => return End::no_contact(Cause::LeaderSilent),
             _ => {}
         }
@@ -216,7 +217,7 @@ impl Learner {
         Ok(())
     }
 
-    pub(super) fn unreachable(&mut self, to: ServerId) -> Result<(), End> {
+    pub(super) fn on_unreachable(&mut self, to: ServerId) -> Result<(), End> {
         if to == self.leader && self.link.is_none() {
             End::look(Cause::LeaderUnreachable(to))
         } else {
@@ -224,7 +225,7 @@ impl Learner {
         }
     }
 
-    pub(super) fn down(&mut self, link: LinkId, ctx: &mut Ctx<'_>) -> Result<(), End> {
+    pub(super) fn on_link_down(&mut self, link: LinkId, ctx: &mut RoleCtx<'_>) -> Result<(), End> {
         if self.link != Some(link) {
             if let Some(observers) = &mut self.observers {
                 observers.forget(link);
@@ -252,20 +253,20 @@ impl Learner {
     /// Brings the old tree back if the role ends during a snapshot. The next role waits for that,
     /// as for any write.
     fn drop_snapshot(&self, disk: &mut Disk, out: &mut Vec<Output>) {
-        if let (Some(link), Phase::Receiving(..) | Phase::Comparing(_)) = (self.link, &self.phase) {
+        if let (Some(link), Phase::Receiving(..) | Phase::Buffering(_)) = (self.link, &self.phase) {
             disk.write(Write::DropSnapshot(link), out);
         }
     }
 
-    pub(super) fn packet(
+    pub(super) fn on_packet(
         &mut self,
         link: LinkId,
         mut packet: QuorumPacket,
-        ctx: &mut Ctx<'_>,
+        ctx: &mut RoleCtx<'_>,
     ) -> Result<(), End> {
         if self.link != Some(link) {
             if let Some(observers) = &mut self.observers {
-                observers.packet(link, packet, ctx);
+                observers.on_packet(link, packet, ctx);
             }
             return Ok(());
         }
@@ -276,7 +277,7 @@ impl Learner {
 
         // The driver passes in the packet after SNAP only once the snapshot is complete.
         if let Phase::Receiving(epoch, snapshot) = self.phase {
-            self.received(link, epoch, snapshot, ctx);
+            self.on_snapshot_complete(link, epoch, snapshot, ctx);
         }
 
         let may_update_record = matches!(packet.kind, PacketKind::UPTODATE | PacketKind::PING);
@@ -295,15 +296,15 @@ impl Learner {
             Phase::Dialling | Phase::Promising(_) | Phase::Receiving(..) => {
                 packet_out_of_place(&packet, "the leader should be waiting for this server")
             }
-            Phase::Comparing(comparison) => {
-                if !comparison.ends_with(&packet) {
-                    comparison.take(packet, ctx);
+            Phase::Buffering(buffered) => {
+                if !buffered.ends_with(&packet) {
+                    buffered.buffer(packet, ctx);
                     return Ok(());
                 }
-                self.compare(link, ctx)?;
-                self.sync_packet(link, packet, ctx)
+                self.install_or_drop_snapshot(link, ctx)?;
+                self.on_sync_packet(link, packet, ctx)
             }
-            Phase::Greeting => self.leader_info(link, &packet, ctx),
+            Phase::Greeting => self.on_leader_info(link, &packet, ctx),
             Phase::Asking(epoch) => {
                 let epoch = *epoch;
                 self.store_timeline(ctx);
@@ -311,21 +312,21 @@ impl Learner {
                 Ok(())
             }
             Phase::Syncing(_) | Phase::Entering(_) | Phase::Acknowledged(_) => {
-                self.sync_packet(link, packet, ctx)
+                self.on_sync_packet(link, packet, ctx)
             }
             Phase::Serving(Broadcast::Follower(follower)) => {
                 let reconfig = &mut self.reconfig;
                 let observers = self.observers.as_mut();
-                follower.packet(self.leader, link, packet, reconfig, observers, ctx)
+                follower.on_packet(self.leader, link, packet, reconfig, observers, ctx)
             }
             Phase::Serving(Broadcast::Observer(observer)) => {
-                observer.packet(self.leader, link, packet, ctx)
+                observer.on_packet(self.leader, link, packet, ctx)
             }
         }
     }
 
     /// The disk finished a write.
-    pub(super) fn persisted(&mut self, mark: Mark, ctx: &mut Ctx<'_>) -> Result<(), End> {
+    pub(super) fn on_persisted(&mut self, mark: Mark, ctx: &mut RoleCtx<'_>) -> Result<(), End> {
         if let (Phase::Dialling, Mark::CommittedConfig(_)) = (&self.phase, mark) {
             dial_once_config_is_durable(self.leader, ctx);
         }
@@ -339,15 +340,15 @@ impl Learner {
                 let Ok(current) = i32::try_from(ctx.disk.current_epoch().0) else {
                     return End::look(Cause::EpochTooLarge);
                 };
-                self.ack_epoch(link, epoch, current, ctx);
+                self.send_ack_epoch(link, epoch, current, ctx);
             }
             (Phase::Entering(sync), Mark::CurrentEpoch(epoch)) if sync.epoch == epoch => {
-                ctx.send(link, simple(PacketKind::ACK, Zxid::new(epoch, 0)));
-                let sync = std::mem::replace(sync, Sync::new(epoch, Zxid::ZERO));
+                ctx.send(link, bare_packet(PacketKind::ACK, Zxid::new(epoch, 0)));
+                let sync = std::mem::replace(sync, SyncProgress::new(epoch, Zxid::ZERO));
                 self.phase = Phase::Acknowledged(sync);
             }
             (Phase::Serving(Broadcast::Follower(follower)), Mark::Log(_)) => {
-                follower.persisted(link, ctx);
+                follower.on_persisted(link, ctx);
                 if let Some(observers) = &mut self.observers {
                     observers.forward(None, ctx);
                 }

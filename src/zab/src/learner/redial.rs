@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::{Learner, Phase};
 use crate::Output;
-use crate::role::Ctx;
+use crate::role::RoleCtx;
 
 /// Longer than the 200 ms by which a leader may decide after its follower.
 const REDIAL_MAX: Duration = Duration::from_millis(250);
@@ -16,7 +16,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(5);
 
 impl Learner {
     /// The link has ended. Returns true if this server will dial again. The pauses double.
-    pub(super) fn schedule_redial(&mut self, ctx: &Ctx<'_>) -> bool {
+    pub(super) fn schedule_redial(&mut self, ctx: &RoleCtx<'_>) -> bool {
         let elapsed = ctx.now - self.began;
         let is_early = matches!(self.phase, Phase::Greeting) && elapsed < REDIAL_MAX;
         // No leader waits for an observer.
@@ -28,7 +28,7 @@ impl Learner {
         self.redial_at.is_some()
     }
 
-    pub(super) fn redial_if_due(&mut self, ctx: &mut Ctx<'_>) {
+    pub(super) fn redial_if_due(&mut self, ctx: &mut RoleCtx<'_>) {
         if self.redial_at.take_if(|at| *at <= ctx.now).is_some() {
             ctx.out.push(Output::Dial(self.leader));
         }

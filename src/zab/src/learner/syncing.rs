@@ -12,20 +12,20 @@ use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
 
 use super::{Broadcast, Learner, Phase};
-use crate::configs::stays;
+use crate::configs::keeps_voting_at_same_address;
 use crate::errors::{Cause, HistoryError};
 use crate::follower::Follower;
-use crate::learning::{next_committed, take, txn_of};
+use crate::learning::{log_proposal, next_committed, txn_of};
 use crate::observer::Observer;
 use crate::observer_master::ObserverMaster;
-use crate::role::{Ctx, End, membership, packet_out_of_place, simple};
+use crate::role::{End, RoleCtx, bare_packet, membership, packet_out_of_place};
 use crate::{Output, Write, identity};
 
-/// Limit on the bytes of transactions beyond the local log that a [`Comparison`] buffers in memory.
-const COMPARED_BYTES_MAX: usize = 16 << 20;
+/// Limit on the bytes of transactions beyond the local log that a [`BufferedSync`] buffers in memory.
+const BUFFERED_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Debug)]
-pub(super) struct Sync {
+pub(super) struct SyncProgress {
     pub(super) epoch: Epoch,
     /// The commit point according to the leader. Takes effect at UPTODATE.
     committed: Zxid,
@@ -36,7 +36,7 @@ pub(super) struct Sync {
 }
 
 #[derive(Debug)]
-pub(super) struct Comparison {
+pub(super) struct BufferedSync {
     pub(super) epoch: Epoch,
     snapshot: Zxid,
     /// The last entry of the local log that is known to be in the leader's history. All earlier
@@ -50,21 +50,21 @@ pub(super) struct Comparison {
 
 impl Learner {
     /// The snapshot is complete.
-    pub(super) fn received(
+    pub(super) fn on_snapshot_complete(
         &mut self,
         link: LinkId,
         epoch: Epoch,
         snapshot: Zxid,
-        ctx: &mut Ctx<'_>,
+        ctx: &mut RoleCtx<'_>,
     ) {
         let log = ctx.disk.log();
         if snapshot > log.last() && ctx.disk.standing().must_fetch() == Fetch::Difference {
             ctx.disk.install(link, snapshot, ctx.out);
-            self.phase = Phase::Syncing(Sync::new(epoch, snapshot));
+            self.phase = Phase::Syncing(SyncProgress::new(epoch, snapshot));
             return;
         }
 
-        self.phase = Phase::Comparing(Comparison {
+        self.phase = Phase::Buffering(BufferedSync {
             epoch,
             snapshot,
             common: log.contains(snapshot).then_some(snapshot),
@@ -77,9 +77,13 @@ impl Learner {
     /// at least up to the delivered zxid, the snapshot is not needed: only entries that the leader
     /// does not have are truncated. But a snapshot that covers the whole log is always installed,
     /// because `forceSnapshotSync` exists to replace a diverged tree.
-    pub(super) fn compare(&mut self, link: LinkId, ctx: &mut Ctx<'_>) -> Result<(), End> {
+    pub(super) fn install_or_drop_snapshot(
+        &mut self,
+        link: LinkId,
+        ctx: &mut RoleCtx<'_>,
+    ) -> Result<(), End> {
         let phase = std::mem::replace(&mut self.phase, Phase::Dialling);
-        let Phase::Comparing(Comparison {
+        let Phase::Buffering(BufferedSync {
             epoch,
             snapshot,
             common,
@@ -120,18 +124,18 @@ impl Learner {
             }
         };
 
-        self.phase = Phase::Syncing(Sync::new(epoch, committed));
+        self.phase = Phase::Syncing(SyncProgress::new(epoch, committed));
         for packet in packets {
-            self.sync_packet(link, packet, ctx)?;
+            self.on_sync_packet(link, packet, ctx)?;
         }
         Ok(())
     }
 
-    pub(super) fn sync_packet(
+    pub(super) fn on_sync_packet(
         &mut self,
         link: LinkId,
         packet: QuorumPacket,
-        ctx: &mut Ctx<'_>,
+        ctx: &mut RoleCtx<'_>,
     ) -> Result<(), End> {
         let (Phase::Syncing(sync) | Phase::Entering(sync) | Phase::Acknowledged(sync)) =
             &mut self.phase
@@ -143,22 +147,22 @@ impl Learner {
             PacketKind::PROPOSAL => {
                 let txn = txn_of(&packet)?;
                 let zxid = txn.zxid;
-                if let Some(config) = ctx.see(&txn) {
+                if let Some(config) = ctx.note_proposed_config(&txn) {
                     self.reconfig = Some((zxid, config));
                 }
                 sync.unacked.push_back(zxid);
-                take(txn, sync.epoch, ctx)
+                log_proposal(txn, sync.epoch, ctx)
             }
             PacketKind::COMMIT => sync.commit(packet.zxid, ctx),
             PacketKind::INFORM => {
                 let txn = txn_of(&packet)?;
-                take(txn, sync.epoch, ctx).and_then(|()| sync.commit(packet.zxid, ctx))
+                log_proposal(txn, sync.epoch, ctx).and_then(|()| sync.commit(packet.zxid, ctx))
             }
             PacketKind::COMMITANDACTIVATE | PacketKind::INFORMANDACTIVATE => {
                 return End::look(Cause::ReconfiguredDuringSync);
             }
-            PacketKind::NEWLEADER => return self.new_leader(&packet, ctx),
-            PacketKind::UPTODATE => return self.up_to_date(link, ctx),
+            PacketKind::NEWLEADER => return self.on_new_leader(&packet, ctx),
+            PacketKind::UPTODATE => return self.on_up_to_date(link, ctx),
             _ => Ok(()),
         };
 
@@ -177,10 +181,10 @@ impl Learner {
         })
     }
 
-    pub(super) fn new_leader(
+    pub(super) fn on_new_leader(
         &mut self,
         packet: &QuorumPacket,
-        ctx: &mut Ctx<'_>,
+        ctx: &mut RoleCtx<'_>,
     ) -> Result<(), End> {
         let Phase::Syncing(sync) = &mut self.phase else {
             return packet_out_of_place(packet, "not syncing");
@@ -194,7 +198,8 @@ impl Learner {
             let Some(config) = membership(text) else {
                 return End::look(Cause::UnreadableConfig);
             };
-            ctx.configs.learn(config.clone(), ctx.disk, ctx.out);
+            ctx.configs
+                .adopt_from_leader(config.clone(), ctx.disk, ctx.out);
             sync.config = Some(config);
         }
 
@@ -210,20 +215,20 @@ impl Learner {
         // (ZOOKEEPER-4643).
         let epoch = sync.epoch;
         ctx.disk.write(Write::CurrentEpoch(epoch), ctx.out);
-        let sync = std::mem::replace(sync, Sync::new(epoch, Zxid::ZERO));
+        let sync = std::mem::replace(sync, SyncProgress::new(epoch, Zxid::ZERO));
         self.phase = Phase::Entering(sync);
         Ok(())
     }
 
-    pub(super) fn up_to_date(&mut self, link: LinkId, ctx: &mut Ctx<'_>) -> Result<(), End> {
+    pub(super) fn on_up_to_date(&mut self, link: LinkId, ctx: &mut RoleCtx<'_>) -> Result<(), End> {
         let Phase::Acknowledged(sync) = &mut self.phase else {
             return End::look(Cause::EarlyUpToDate);
         };
         let epoch = sync.epoch;
-        let sync = std::mem::replace(sync, Sync::new(epoch, Zxid::ZERO));
+        let sync = std::mem::replace(sync, SyncProgress::new(epoch, Zxid::ZERO));
 
         ctx.disk.commit(sync.committed, ctx.out);
-        ctx.disk.has_caught_up();
+        ctx.disk.clear_log_out_of_space();
 
         // Java leaders may also send an uncommitted configuration, which is only activated when its
         // transaction commits. The initial configuration has no transaction, and one from an
@@ -234,19 +239,19 @@ impl Learner {
         };
         if let Some(config) = sync.config.filter(is_settled) {
             let old = ctx.configs.committed().clone();
-            let leads_on = stays(self.leader, &old, &config);
+            let leads_on = keeps_voting_at_same_address(self.leader, &old, &config);
             let version = config.version;
-            let changed_part = ctx.configs.commit(config, ctx.disk, ctx.out);
+            let has_switched_observer_role = ctx.configs.commit(config, ctx.disk, ctx.out);
             let is_in_force = ctx.configs.committed().version == version && version > old.version;
             let changes_leader = is_in_force && !leads_on;
-            if changed_part || changes_leader {
+            if has_switched_observer_role || changes_leader {
                 return End::look(Cause::ConfigChangesRoles);
             }
         }
 
-        ctx.send(link, simple(PacketKind::ACK, Zxid::new(epoch, 0)));
+        ctx.send(link, bare_packet(PacketKind::ACK, Zxid::new(epoch, 0)));
         ctx.detector
-            .joined(self.leader, epoch, self.monitor.is_some(), ctx.now);
+            .on_serving(self.leader, epoch, self.monitor.is_some(), ctx.now);
         let terms = leases::Terms {
             is_follower: !self.is_observer,
             is_leased: self.monitor.is_some(),
@@ -263,15 +268,15 @@ impl Learner {
             let serves = ctx.config.serves_observers;
             self.observers = serves.then(|| ObserverMaster::new(epoch, ctx));
             let mut follower = Follower::new(epoch, sync.unacked);
-            follower.persisted(link, ctx);
+            follower.on_persisted(link, ctx);
             Broadcast::Follower(follower)
         });
         Ok(())
     }
 }
 
-impl Comparison {
-    pub(super) fn take(&mut self, packet: QuorumPacket, ctx: &Ctx<'_>) {
+impl BufferedSync {
+    pub(super) fn buffer(&mut self, packet: QuorumPacket, ctx: &RoleCtx<'_>) {
         let zxid = packet.zxid;
         let is_history = matches!(packet.kind, PacketKind::PROPOSAL | PacketKind::INFORM);
         if is_history && ctx.disk.log().contains(zxid) {
@@ -288,13 +293,13 @@ impl Comparison {
     /// before NEWLEADER either way.
     pub(super) fn ends_with(&self, packet: &QuorumPacket) -> bool {
         matches!(packet.kind, PacketKind::NEWLEADER | PacketKind::UPTODATE)
-            || self.bytes_beyond > COMPARED_BYTES_MAX
+            || self.bytes_beyond > BUFFERED_BYTES_MAX
     }
 }
 
-impl Sync {
-    pub(super) fn new(epoch: Epoch, committed: Zxid) -> Sync {
-        Sync {
+impl SyncProgress {
+    pub(super) fn new(epoch: Epoch, committed: Zxid) -> SyncProgress {
+        SyncProgress {
             epoch,
             committed,
             unacked: VecDeque::new(),
@@ -302,7 +307,7 @@ impl Sync {
         }
     }
 
-    pub(super) fn commit(&mut self, zxid: Zxid, ctx: &Ctx<'_>) -> Result<(), HistoryError> {
+    pub(super) fn commit(&mut self, zxid: Zxid, ctx: &RoleCtx<'_>) -> Result<(), HistoryError> {
         if let Some(committed) = next_committed(self.committed, zxid, ctx)? {
             self.committed = committed;
         }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use base::ids::Zxid;
 use base::time::PeerTime;
 
-use super::{Peer, Role};
+use super::{Peer, PeerRole};
 use crate::errors::Cause;
 use crate::role::End;
 use crate::{Output, Status};
@@ -83,14 +83,14 @@ impl Peer {
     }
 
     fn give_up_on_disk(&mut self, now: PeerTime, out: &mut Vec<Output>) {
-        match self.role(now, out) {
+        match self.role_and_ctx(now, out) {
             // Nobody else could lead, and this leader still serves reads.
-            (Role::Leading(leader), ctx) if !leader.has_quorum_without_self(&ctx) => return,
-            (Role::Leading(leader), mut ctx) => {
+            (PeerRole::Leading(leader), ctx) if !leader.has_quorum_without_self(&ctx) => return,
+            (PeerRole::Leading(leader), mut ctx) => {
                 leader.hand_over_to_quorum(Cause::LogDiskStalled, &mut ctx)
             }
             // The driver decides again whether to hold the clients.
-            (Role::AwaitingDisk(..), ctx) => ctx.out.push(Output::Became(Status::Looking)),
+            (PeerRole::AwaitingDisk(..), ctx) => ctx.out.push(Output::Became(Status::Looking)),
             _ => {}
         }
 

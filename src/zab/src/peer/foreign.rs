@@ -15,9 +15,9 @@ use base::time::PeerTime;
 use proto::additions::trailer::{MemberSummary, NotificationTrailer};
 use proto::election::{Notification, PeerState};
 
-use super::{Peer, Role};
+use super::{Peer, PeerRole};
 use crate::Output;
-use crate::ballot::{Ballot, Report};
+use crate::ballot::{Ballot, ElectionMessage};
 use crate::election::ABSTENTION_TIMEOUT;
 use crate::errors::Cause;
 use crate::identity::{self, Exclusion, Foreign};
@@ -60,22 +60,22 @@ impl Peer {
 
     /// Whether the election may see this notification. Removes a vote for a foreign server, which a
     /// member without an identity may have adopted and passed on.
-    pub(super) fn screen(
+    pub(super) fn filter_foreign(
         &mut self,
         now: PeerTime,
         from: ServerId,
-        said: &mut Report,
+        message: &mut ElectionMessage,
         out: &mut Vec<Output>,
     ) -> Result<bool, End> {
-        let sender = said.sender();
-        let is_refusal = said
+        let sender = message.sender();
+        let is_refusal = message
             .trailer
             .as_ref()
             .is_some_and(|trailer| trailer.is_refusal);
         let foreign = identity::foreign(&self.disk.summary(), sender);
 
         // A Java server would take a refusal for a vote.
-        let is_asking = sender.is_some() && !is_refusal && said.state == PeerState::Looking;
+        let is_asking = sender.is_some() && !is_refusal && message.state == PeerState::Looking;
         if is_asking && foreign.is_some() {
             out.push(Output::Notify(from, self.refusal()));
         }
@@ -96,12 +96,12 @@ impl Peer {
         self.foreign.remove(&from);
         // A notification that is not foreign shows that the server with this id is no clone.
         self.end_abstention_if(|server, _| server == from, now, out);
-        if said
+        if message
             .ballot
             .candidate()
             .is_some_and(|id| self.is_foreign(id))
         {
-            said.ballot = said.ballot.withheld();
+            message.ballot = message.ballot.withheld();
         }
         Ok(!is_refusal)
     }
@@ -112,7 +112,7 @@ impl Peer {
             is_refusal: true,
             ..NotificationTrailer::default()
         };
-        Notification::from(Report {
+        Notification::from(ElectionMessage {
             state: PeerState::Looking,
             round: 0,
             ballot: Ballot::Observer,
@@ -133,8 +133,8 @@ impl Peer {
         let gone = self
             .superseded_by
             .take_if(|(server, until)| is_gone(*server, *until));
-        if gone.is_some() && matches!(self.role, Role::Looking) {
-            self.look(now, out);
+        if gone.is_some() && matches!(self.role, PeerRole::Looking) {
+            self.look_for_leader(now, out);
         }
     }
 
@@ -158,9 +158,9 @@ impl Peer {
         }
 
         match &self.role {
-            Role::Looking => self.look(now, out),
-            Role::Leading(_) if abstains => return End::look(Cause::Foreign(why.of(server))),
-            Role::Learning(learner)
+            PeerRole::Looking => self.look_for_leader(now, out),
+            PeerRole::Leading(_) if abstains => return End::look(Cause::Foreign(why.of(server))),
+            PeerRole::Learning(learner)
                 if learner.leader() == server && learner.serving().is_none() =>
             {
                 return End::look(Cause::Foreign(why.of(server)));

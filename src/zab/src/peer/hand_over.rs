@@ -9,7 +9,7 @@ use base::time::PeerTime;
 use proto::additions::hand_over::{HandOverMessage, Refusal};
 use proto::quorum::QuorumPacket;
 
-use super::{Peer, Role, step_down_cooldown};
+use super::{Peer, PeerRole, step_down_cooldown};
 use crate::errors::Cause;
 use crate::leader::Requester;
 use crate::role::End;
@@ -18,7 +18,7 @@ use crate::{DataDirHealth, Output};
 impl Peer {
     /// Whether this server leads, and is handing leadership over.
     pub fn is_handing_over(&self) -> bool {
-        matches!(&self.role, Role::Leading(leader) if leader.is_handing_over())
+        matches!(&self.role, PeerRole::Leading(leader) if leader.is_handing_over())
     }
 
     pub(super) fn request_hand_over(
@@ -29,10 +29,10 @@ impl Peer {
         out: &mut Vec<Output>,
     ) {
         let upstream = self.upstream();
-        let (role, mut ctx) = self.role(now, out);
+        let (role, mut ctx) = self.role_and_ctx(now, out);
         match (role, upstream) {
-            (Role::Leading(leader), _) => leader.hand_over_on_request(to, requester, &mut ctx),
-            (Role::Learning(learner), Some(link)) if learner.is_upstream_ferrokeeper() => {
+            (PeerRole::Leading(leader), _) => leader.hand_over_on_request(to, requester, &mut ctx),
+            (PeerRole::Learning(learner), Some(link)) if learner.is_upstream_ferrokeeper() => {
                 let ticket = requester.ticket;
                 ctx.send(link, HandOverMessage::Request { to, ticket }.to_packet());
             }
@@ -45,13 +45,14 @@ impl Peer {
     pub(super) fn hand_over_before_stop(&mut self, now: PeerTime, out: &mut Vec<Output>) {
         self.is_stopping = true;
 
-        let is_ours = matches!(&self.role, Role::Learning(own) if own.is_upstream_ferrokeeper());
+        let is_ours =
+            matches!(&self.role, PeerRole::Learning(own) if own.is_upstream_ferrokeeper());
         let upstream = if is_ours { self.upstream() } else { None };
         for link in self.synced_ferrokeepers().into_keys().chain(upstream) {
             out.push(Output::Send(link, HandOverMessage::Stopping.to_packet()));
         }
 
-        if let (Role::Leading(leader), mut ctx) = self.role(now, out)
+        if let (PeerRole::Leading(leader), mut ctx) = self.role_and_ctx(now, out)
             && leader.has_quorum_without_self(&ctx)
         {
             leader.hand_over_if_possible(Cause::Stopping, &mut ctx);
@@ -60,7 +61,7 @@ impl Peer {
 
     /// A leader whose `dataDir` hangs still serves, so stepping down would be wrong: if the other
     /// members' disks hang too, nobody can store a new epoch.
-    pub(super) fn check_data_dir(
+    pub(super) fn on_data_dir_health(
         &mut self,
         now: PeerTime,
         health: DataDirHealth,
@@ -70,7 +71,7 @@ impl Peer {
 
         if health == DataDirHealth::Hangs
             && let Some(pause) = step_down_cooldown(self.stepped_down, now)
-            && let (Role::Leading(leader), mut ctx) = self.role(now, out)
+            && let (PeerRole::Leading(leader), mut ctx) = self.role_and_ctx(now, out)
             && leader.has_quorum_without_self(&ctx)
         {
             leader.hand_over_to_quorum(Cause::DataDirHangs, &mut ctx);
@@ -78,7 +79,7 @@ impl Peer {
         }
     }
 
-    pub(super) fn hand_over_packet(
+    pub(super) fn on_hand_over_packet(
         &mut self,
         now: PeerTime,
         link: LinkId,
@@ -90,7 +91,7 @@ impl Peer {
         };
 
         if self.upstream() == Some(link) {
-            return self.upstream_message(link, message, out);
+            return self.on_hand_over_from_upstream(link, message, out);
         }
         if !self.synced_ferrokeepers().contains_key(&link) {
             return Ok(());
@@ -101,15 +102,15 @@ impl Peer {
                 let link = Some(link);
                 self.request_hand_over(now, to, Requester { link, ticket }, out);
             }
-            (HandOverMessage::Accept(attempt), Role::Leading(leader)) => {
-                leader.offer_accepted(link, attempt);
+            (HandOverMessage::Accept(attempt), PeerRole::Leading(leader)) => {
+                leader.on_offer_accepted(link, attempt);
             }
             _ => {}
         }
         Ok(())
     }
 
-    fn upstream_message(
+    fn on_hand_over_from_upstream(
         &self,
         link: LinkId,
         message: HandOverMessage,
@@ -143,7 +144,7 @@ impl Peer {
         !self.is_stopping
             && self.data_dir == DataDirHealth::Works
             && !self.withholds_tree()
-            && !self.disk.is_outgrown()
+            && !self.disk.is_log_out_of_space()
     }
 
     /// Call after every input.
@@ -156,8 +157,8 @@ impl Peer {
             return End::look(Cause::SuccessorLate);
         }
 
-        match self.role(now, out) {
-            (Role::Leading(leader), mut ctx) if leader.is_handing_over() => {
+        match self.role_and_ctx(now, out) {
+            (PeerRole::Leading(leader), mut ctx) if leader.is_handing_over() => {
                 leader.advance_hand_over(&mut ctx)
             }
             _ => Ok(()),
@@ -169,11 +170,11 @@ impl Peer {
     pub(super) fn successor_deadline(&self) -> Option<PeerTime> {
         let due = self.successor_due?;
         match &self.role {
-            Role::Leading(leader) => leader.lacks_learners(&self.configs).then_some(due),
-            Role::Learning(learner) if learner.link().is_none() => Some(due),
+            PeerRole::Leading(leader) => leader.lacks_learners(&self.configs).then_some(due),
+            PeerRole::Learning(learner) if learner.link().is_none() => Some(due),
             // The successor has opened its port, and sends nothing until its disk has stored the
             // epoch.
-            Role::Learning(learner) if learner.awaits_leader_info() => {
+            PeerRole::Learning(learner) if learner.awaits_leader_info() => {
                 Some(due + self.config.sync_limit / 2)
             }
             _ => None,

@@ -17,6 +17,7 @@ use backlog::DiskLag;
 use base::ids::{Epoch, ServerId, Zxid};
 use base::time::PeerTime;
 use proto::additions::identity::MemberRecord;
+use proto::additions::standing::Fetch;
 use proto::additions::trailer::MemberSummary;
 use proto::election::PeerState;
 use proto::membership::{Membership, ServerLine};
@@ -24,8 +25,8 @@ use proto::quorum::PacketKind;
 use tree_check::TreeChecker;
 pub use tree_check::TreeVerdict;
 
-use crate::ballot::Report;
-use crate::configs::Configs;
+use crate::ballot::ElectionMessage;
+use crate::configs::PeerMemberships;
 use crate::disk::Disk;
 use crate::election::{Candidacy, Election, ElectionCtx, ElectionSettings, Outcome};
 use crate::errors::{Cause, EpochNotAccepted};
@@ -34,11 +35,11 @@ use crate::leader::{Leader, Requester};
 use crate::learner::Learner;
 use crate::learner_link::{LearnerLink, syncs_under_way};
 use crate::learner_master::LearnerMaster;
-use crate::role::{Ctx, End, RoleEnd};
+use crate::role::{End, RoleCtx, RoleEnd};
 use crate::vote::Vote;
 use crate::{
     DataDirHealth, Durable, Input, LearnerStatus, LogShape, Mark, Output, PeerConfig, Status,
-    Write, recovery,
+    SyncKind, Write, recovery,
 };
 
 /// One server's part in the protocol.
@@ -47,14 +48,14 @@ pub struct Peer {
     config: PeerConfig,
     disk: Disk,
     disk_lag: DiskLag,
-    configs: Configs,
+    configs: PeerMemberships,
     election: Election,
     detector: FailureDetector,
     trees: TreeChecker,
-    role: Role,
+    role: PeerRole,
     status: Status,
     /// The leader that this server lost before the next election.
-    lost: Option<ServerId>,
+    former_leader: Option<ServerId>,
     last_end: Option<RoleEnd>,
     leader_silence: Option<Duration>,
     /// The highest epoch that another server is known to have accepted.
@@ -63,7 +64,7 @@ pub struct Peer {
     stepped_down: Option<(PeerTime, Duration)>,
     /// How often this server gave up leading because a voter that had elected it went back to
     /// LOOKING.
-    deserted: u64,
+    aborted_leaderships: u64,
     /// How often this server started leading since it last served.
     attempts: u32,
     /// The listed servers whose last notification was foreign, with that notification's trailer.
@@ -77,7 +78,7 @@ pub struct Peer {
     data_dir: DataDirHealth,
 }
 
-type DeferredNotifications = BTreeMap<ServerId, Report>;
+type DeferredNotifications = BTreeMap<ServerId, ElectionMessage>;
 
 /// How long a leader that stepped down stays out of the election.
 const STEP_DOWN_PAUSE: Duration = Duration::from_secs(2);
@@ -99,9 +100,9 @@ fn step_down_cooldown(before: Option<(PeerTime, Duration)>, now: PeerTime) -> Op
 }
 
 #[derive(Debug)]
-enum Role {
+enum PeerRole {
     /// Waiting for the previous role's disk writes. Notifications are deferred until they complete.
-    AwaitingDisk(Next, DeferredNotifications),
+    AwaitingDisk(NextRole, DeferredNotifications),
     /// Waiting to give the other servers time to elect a leader.
     Pausing(PeerTime, DeferredNotifications),
     Looking,
@@ -110,27 +111,27 @@ enum Role {
     Stopped,
 }
 
-impl Role {
+impl PeerRole {
     /// The leader, or the part of a follower that serves observers.
     fn master(&self) -> Option<&dyn LearnerMaster> {
         match self {
-            Role::Leading(leader) => Some(leader),
-            Role::Learning(learner) => Some(learner.observers.as_ref()?),
+            PeerRole::Leading(leader) => Some(leader),
+            PeerRole::Learning(learner) => Some(learner.observers.as_ref()?),
             _ => None,
         }
     }
 
     fn master_mut(&mut self) -> Option<&mut dyn LearnerMaster> {
         match self {
-            Role::Leading(leader) => Some(leader),
-            Role::Learning(learner) => Some(learner.observers.as_mut()?),
+            PeerRole::Leading(leader) => Some(leader),
+            PeerRole::Learning(learner) => Some(learner.observers.as_mut()?),
             _ => None,
         }
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Next {
+enum NextRole {
     Look,
     LookIn(Duration),
     Resync(ServerId),
@@ -149,7 +150,7 @@ impl Peer {
     pub fn new(now: PeerTime, config: PeerConfig, durable: Durable) -> Peer {
         let is_declared_new = durable.is_declared_new;
         let disk = Disk::new(durable);
-        let configs = Configs::new(
+        let configs = PeerMemberships::new(
             config.id,
             config.reconfig_enabled,
             config.committed.clone(),
@@ -180,14 +181,14 @@ impl Peer {
             detector: FailureDetector::new(now),
             trees: TreeChecker::default(),
             // The pause has already expired, so the first step starts the election.
-            role: Role::Pausing(now, DeferredNotifications::new()),
+            role: PeerRole::Pausing(now, DeferredNotifications::new()),
             status: Status::Looking,
-            lost: None,
+            former_leader: None,
             last_end: None,
             leader_silence: None,
             accepted_elsewhere: Epoch::ZERO,
             stepped_down: None,
-            deserted: 0,
+            aborted_leaderships: 0,
             attempts: 0,
             foreign: BTreeMap::new(),
             superseded_by: None,
@@ -199,24 +200,24 @@ impl Peer {
 
     /// The disk has no space to extend the log. The next leader is asked for a snapshot: its tree
     /// may have shrunk, and installing the snapshot deletes the old tree and log.
-    pub fn log_is_outgrown(&mut self) {
-        self.disk.outgrown();
+    pub fn mark_log_out_of_space(&mut self) {
+        self.disk.mark_log_out_of_space();
     }
 
-    pub fn is_outgrown(&self) -> bool {
-        self.disk.is_outgrown()
+    pub fn is_log_out_of_space(&self) -> bool {
+        self.disk.is_log_out_of_space()
     }
 
     /// Handles an input at time `now`, and appends the resulting actions to `out`. Time never goes
     /// backwards.
     pub fn step(&mut self, now: PeerTime, input: Input, out: &mut Vec<Output>) {
         let versions = self.config_versions();
-        let taken = self.take(now, input, out);
+        let taken = self.handle_input(now, input, out);
         let handed_over = taken.and_then(|()| self.advance_hand_over(now, out));
         self.watch_disk_lag(now, self.config.sync_limit, out);
 
         if let Err(end) = handed_over.and_then(|()| self.leave_if_stalled()) {
-            if let Role::Learning(learner) = &self.role {
+            if let PeerRole::Learning(learner) = &self.role {
                 self.leader_silence = learner.silence(now, &self.config);
             }
             self.end_role(end, out);
@@ -226,16 +227,16 @@ impl Peer {
         self.disk.assert_order();
 
         if self.config_versions() != versions {
-            self.tell_election();
+            self.update_election_configs();
         }
-        if let Role::Leading(leader) = &mut self.role
+        if let PeerRole::Leading(leader) = &mut self.role
             && std::mem::take(&mut leader.links_changed)
         {
             out.push(Output::Synced(self.synced_followers()));
         }
 
         if let Some(epoch) = self.serving() {
-            self.election.joined(epoch);
+            self.election.on_serving(epoch);
             self.attempts = 0;
             self.superseded_by = None;
             if self.disk.record().is_recovering {
@@ -245,39 +246,16 @@ impl Peer {
         }
     }
 
-    fn take(&mut self, now: PeerTime, input: Input, out: &mut Vec<Output>) -> Result<(), End> {
+    fn handle_input(
+        &mut self,
+        now: PeerTime,
+        input: Input,
+        out: &mut Vec<Output>,
+    ) -> Result<(), End> {
         match input {
             Input::Tick => return self.tick(now, out),
             Input::Notification(from, notification) => {
-                let mut said = Report::from(notification);
-                if !self.screen(now, from, &mut said, out)? {
-                    return Ok(());
-                }
-
-                let looks = said.state == PeerState::Looking;
-                let round = said.round;
-                let ballot = said.ballot;
-                self.heard(now, from, said, out);
-
-                if looks && self.configs.quorum().is_voter(from) {
-                    let is_later_round = round > self.election.decided_round();
-                    if let (Role::Learning(learner), ctx) = self.role(now, out) {
-                        learner.other_voter_looks(is_later_round, &ctx);
-                    }
-                }
-
-                if looks && self.election.was_decided_by(from) {
-                    let is_taken_back = ballot.vote() != self.election.vote();
-                    let (role, ctx) = self.role(now, out);
-                    if let Role::Leading(leader) = role {
-                        if is_taken_back {
-                            leader.vote_withdrawn(now);
-                        }
-                        let goes_on = leader.voter_looks(from, &ctx);
-                        self.deserted += u64::from(goes_on.is_err());
-                        return goes_on;
-                    }
-                }
+                return self.on_notification(now, from, notification.into(), out);
             }
             Input::WasCommitted(zxid) => {
                 if self.disk.has_tree() && self.disk.log().contains(zxid) {
@@ -285,7 +263,7 @@ impl Peer {
                 }
             }
             Input::Recovered(identity, unused_at) => {
-                if !matches!(self.role, Role::Stopped) {
+                if !matches!(self.role, PeerRole::Stopped) {
                     return recovery::yield_to(identity, unused_at, &mut self.disk);
                 }
             }
@@ -293,22 +271,64 @@ impl Peer {
             Input::FarBehind(zxid) => self.disk.note_far_behind(zxid),
             Input::OutOfSpace => return self.step_down(now, Cause::DiskFull, out),
             Input::CompareTrees { may_repair } => return self.compare_trees(now, may_repair, out),
-            Input::TreeMeasured(zxid, digest) => return self.tree_measured(now, zxid, digest, out),
+            Input::TreeMeasured(zxid, digest) => {
+                return self.on_tree_measured(now, zxid, digest, out);
+            }
             Input::Packet(link, packet) if packet.kind == PacketKind::TREECHECK => {
-                return self.tree_check_packet(now, link, &packet, out);
+                return self.on_tree_check_packet(now, link, &packet, out);
             }
             Input::HandOver { to, ticket } => {
                 self.request_hand_over(now, to, Requester { link: None, ticket }, out);
             }
             Input::BacklogFull => self.watch_disk_lag(now, backlog::BLOCKING_MAX, out),
-            Input::DataDir(health) => self.check_data_dir(now, health, out),
+            Input::DataDir(health) => self.on_data_dir_health(now, health, out),
             Input::Stopping => self.hand_over_before_stop(now, out),
             Input::Packet(link, packet) if packet.kind == PacketKind::HANDOVER => {
-                return self.hand_over_packet(now, link, &packet, out);
+                return self.on_hand_over_packet(now, link, &packet, out);
             }
             Input::Accepted(link) if self.withholds_tree() => out.push(Output::Close(link)),
-            Input::Persisted(mark) => return self.persisted(now, mark, out),
-            input => return self.take_of_role(now, input, out),
+            Input::Persisted(mark) => return self.on_persisted(now, mark, out),
+            input => return self.dispatch_to_role(now, input, out),
+        }
+        Ok(())
+    }
+
+    /// Handles a notification from the election port: passes it to the election, and tells the
+    /// current role if a voter is LOOKING. A learner then doubts a silent leader sooner, and a new
+    /// leader stops waiting for a voter that will not join.
+    fn on_notification(
+        &mut self,
+        now: PeerTime,
+        from: ServerId,
+        mut message: ElectionMessage,
+        out: &mut Vec<Output>,
+    ) -> Result<(), End> {
+        if !self.filter_foreign(now, from, &mut message, out)? {
+            return Ok(());
+        }
+
+        let is_looking = message.state == PeerState::Looking;
+        let round = message.round;
+        let ballot = message.ballot;
+        self.pass_to_election(now, from, message, out);
+
+        if is_looking && self.configs.quorum().is_voter(from) {
+            let is_later_round = round > self.election.decided_round();
+            if let (PeerRole::Learning(learner), ctx) = self.role_and_ctx(now, out) {
+                learner.on_other_voter_looking(is_later_round, &ctx);
+            }
+        }
+
+        if is_looking && self.election.was_decided_by(from) {
+            let is_withdrawn = ballot.vote() != self.election.vote();
+            if let (PeerRole::Leading(leader), ctx) = self.role_and_ctx(now, out) {
+                if is_withdrawn {
+                    leader.on_vote_withdrawn(now);
+                }
+                let goes_on = leader.on_voter_looking(from, &ctx);
+                self.aborted_leaderships += u64::from(goes_on.is_err());
+                return goes_on;
+            }
         }
         Ok(())
     }
@@ -319,9 +339,9 @@ impl Peer {
             return Ok(());
         };
 
-        let (role, ctx) = self.role(now, out);
+        let (role, ctx) = self.role_and_ctx(now, out);
         match role {
-            Role::Leading(leader) if leader.has_quorum_without_self(&ctx) => {
+            PeerRole::Leading(leader) if leader.has_quorum_without_self(&ctx) => {
                 self.stepped_down = Some((now, pause));
                 Err(End::StepDown(why))
             }
@@ -332,82 +352,99 @@ impl Peer {
     fn tick(&mut self, now: PeerTime, out: &mut Vec<Output>) -> Result<(), End> {
         self.end_abstention_if(|_, until| until <= now, now, out);
 
-        let (role, mut ctx) = self.role(now, out);
+        let (role, mut ctx) = self.role_and_ctx(now, out);
         match role {
-            Role::Leading(leader) => leader.tick(&mut ctx),
-            Role::Learning(learner) => learner.tick(&mut ctx),
-            Role::Looking => {
+            PeerRole::Leading(leader) => leader.tick(&mut ctx),
+            PeerRole::Learning(learner) => learner.tick(&mut ctx),
+            PeerRole::Looking => {
                 let outcome = self
                     .election
                     .on_time(&mut election_ctx(now, &self.disk, out));
-                self.decide(now, outcome, out);
+                self.start_role_if_decided(now, outcome, out);
                 Ok(())
             }
-            Role::AwaitingDisk(..) | Role::Pausing(..) | Role::Stopped => Ok(()),
+            PeerRole::AwaitingDisk(..) | PeerRole::Pausing(..) | PeerRole::Stopped => Ok(()),
         }
     }
 
-    fn persisted(&mut self, now: PeerTime, mark: Mark, out: &mut Vec<Output>) -> Result<(), End> {
+    fn on_persisted(
+        &mut self,
+        now: PeerTime,
+        mark: Mark,
+        out: &mut Vec<Output>,
+    ) -> Result<(), End> {
         let history_before = self.disk.own_history();
-        self.disk.persisted(mark);
-        self.spread_who_had_data(now, mark, history_before, out);
+        self.disk.on_persisted(mark);
+        self.announce_record_after(now, mark, history_before, out);
         if let Mark::Snapshot(_) = mark {
-            self.trees.tree_replaced();
+            self.trees.on_tree_replaced();
         }
 
-        let (role, mut ctx) = self.role(now, out);
+        let (role, mut ctx) = self.role_and_ctx(now, out);
         match role {
-            Role::Leading(leader) => leader.persisted(mark, &mut ctx),
-            Role::Learning(learner) => learner.persisted(mark, &mut ctx),
+            PeerRole::Leading(leader) => leader.on_persisted(mark, &mut ctx),
+            PeerRole::Learning(learner) => learner.on_persisted(mark, &mut ctx),
             _ => Ok(()),
         }
     }
 
     /// Handles inputs about links and proposals. They may arrive after their role has ended.
-    fn take_of_role(
+    fn dispatch_to_role(
         &mut self,
         now: PeerTime,
         input: Input,
         out: &mut Vec<Output>,
     ) -> Result<(), End> {
-        let (role, mut ctx) = self.role(now, out);
+        let (role, mut ctx) = self.role_and_ctx(now, out);
         let ctx = &mut ctx;
         if let Input::Down(link) = input {
             ctx.tell_leases(leases::Input::Left(link));
         }
 
         match (role, input) {
-            (Role::Leading(leader), Input::Accepted(link)) => leader.accepted(link, ctx),
-            (Role::Leading(leader), Input::Packet(link, packet)) => {
-                return leader.packet(link, packet, ctx);
+            (PeerRole::Leading(leader), Input::Accepted(link)) => leader.on_accepted(link, ctx),
+            (PeerRole::Leading(leader), Input::Packet(link, packet)) => {
+                return leader.on_packet(link, packet, ctx);
             }
-            (Role::Leading(leader), Input::Heard(link)) => leader.heard(link, now),
-            (Role::Leading(leader), Input::Unread(link)) => leader.unread(link, now),
-            (Role::Leading(leader), Input::Down(link)) => return leader.down(link, ctx),
-            (Role::Leading(leader), Input::Propose(txns)) => return leader.propose(txns, ctx),
-            (Role::Leading(leader), Input::Sync(link, after)) => leader.sync(link, after, ctx),
-            (Role::Leading(leader), Input::SyncHere(after)) => leader.sync_here(after, ctx),
-            (Role::Leading(leader), Input::PrepPaused(last)) => leader.prep_paused(last),
-            (Role::Learning(learner), Input::Connected(to, link)) => {
-                learner.connected(to, link, ctx);
+            (PeerRole::Leading(leader), Input::Heard(link)) => leader.on_bytes_read(link, now),
+            (PeerRole::Leading(leader), Input::Unread(link)) => leader.on_bytes_unread(link, now),
+            (PeerRole::Leading(leader), Input::Down(link)) => {
+                return leader.on_link_down(link, ctx);
             }
-            (Role::Learning(learner), Input::Unreachable(to)) => return learner.unreachable(to),
-            (Role::Learning(learner), Input::Packet(link, packet)) => {
-                return learner.packet(link, packet, ctx);
+            (PeerRole::Leading(leader), Input::Propose(txns)) => return leader.propose(txns, ctx),
+            (PeerRole::Leading(leader), Input::Sync(link, after)) => {
+                leader.on_learner_sync(link, after, ctx)
             }
-            (Role::Learning(learner), Input::Heard(link)) => learner.heard(link, ctx),
-            (Role::Learning(learner), Input::Unread(link)) => learner.unread(link, now),
-            (Role::Learning(learner), Input::Synced(observer)) => learner.synced(observer, ctx),
-            (Role::Learning(learner), Input::Down(link)) => return learner.down(link, ctx),
-            (Role::Learning(learner), Input::Accepted(link)) => learner.accepted(link, ctx),
+            (PeerRole::Leading(leader), Input::SyncHere(after)) => leader.on_local_sync(after, ctx),
+            (PeerRole::Leading(leader), Input::PrepPaused(last)) => leader.on_prep_paused(last),
+            (PeerRole::Learning(learner), Input::Connected(to, link)) => {
+                learner.on_connected(to, link, ctx);
+            }
+            (PeerRole::Learning(learner), Input::Unreachable(to)) => {
+                return learner.on_unreachable(to);
+            }
+            (PeerRole::Learning(learner), Input::Packet(link, packet)) => {
+                return learner.on_packet(link, packet, ctx);
+            }
+            (PeerRole::Learning(learner), Input::Heard(link)) => learner.on_bytes_read(link, ctx),
+            (PeerRole::Learning(learner), Input::Unread(link)) => {
+                learner.on_bytes_unread(link, now)
+            }
+            (PeerRole::Learning(learner), Input::Synced(observer)) => {
+                learner.on_observer_sync_response(observer, ctx)
+            }
+            (PeerRole::Learning(learner), Input::Down(link)) => {
+                return learner.on_link_down(link, ctx);
+            }
+            (PeerRole::Learning(learner), Input::Accepted(link)) => learner.on_accepted(link, ctx),
             (role, Input::Sent(link)) => {
                 if let Some(master) = role.master_mut() {
-                    master.sent(link, now);
+                    master.on_transfer_sent(link, now);
                 }
             }
             (role, Input::SentSnapshot(link, of)) => {
                 if let Some(master) = role.master_mut() {
-                    master.sent_snapshot(link, of, ctx);
+                    master.on_snapshot_sent(link, of, ctx);
                 }
             }
             (_, Input::Accepted(link) | Input::Connected(_, link)) => {
@@ -418,8 +455,12 @@ impl Peer {
         Ok(())
     }
 
-    fn role<'a>(&'a mut self, now: PeerTime, out: &'a mut Vec<Output>) -> (&'a mut Role, Ctx<'a>) {
-        let ctx = Ctx {
+    fn role_and_ctx<'a>(
+        &'a mut self,
+        now: PeerTime,
+        out: &'a mut Vec<Output>,
+    ) -> (&'a mut PeerRole, RoleCtx<'a>) {
+        let ctx = RoleCtx {
             now,
             config: &self.config,
             disk: &mut self.disk,
@@ -431,46 +472,53 @@ impl Peer {
     }
 
     /// Handles a notification from the election port.
-    fn heard(&mut self, now: PeerTime, from: ServerId, said: Report, out: &mut Vec<Output>) {
-        if self.election.is_late_for_java(from, &said) {
+    fn pass_to_election(
+        &mut self,
+        now: PeerTime,
+        from: ServerId,
+        message: ElectionMessage,
+        out: &mut Vec<Output>,
+    ) {
+        if self.election.is_late_for_java(from, &message) {
             self.election.pause();
-            self.role = Role::Pausing(now + JAVA_START_PAUSE, DeferredNotifications::new());
+            self.role = PeerRole::Pausing(now + JAVA_START_PAUSE, DeferredNotifications::new());
         }
 
-        if let Role::AwaitingDisk(_, deferred) | Role::Pausing(_, deferred) = &mut self.role {
+        if let PeerRole::AwaitingDisk(_, deferred) | PeerRole::Pausing(_, deferred) = &mut self.role
+        {
             // Anyone can claim to be a new server, so only notifications from listed servers are
             // kept. A new server will resend its notification.
             if self.configs.lists(from) {
-                deferred.insert(from, said);
+                deferred.insert(from, message);
             }
             return;
         }
 
-        self.hear_who_had_data(from, &said, out);
+        self.learn_who_had_data(from, &message, out);
 
         let ctx = &mut election_ctx(now, &self.disk, out);
-        let mut outcome = self.election.on_notification(from, &said, ctx);
+        let mut outcome = self.election.on_notification(from, &message, ctx);
 
         if let Some(Outcome::NewerConfig(config)) = outcome {
             let before = self.configs.committed().clone();
             self.configs.commit(config, &mut self.disk, out);
-            self.tell_election();
+            self.update_election_configs();
             let has_same_members = before.has_same_members(self.configs.committed());
-            if matches!(self.role, Role::Looking) && !has_same_members {
+            if matches!(self.role, PeerRole::Looking) && !has_same_members {
                 self.election.reset();
-                self.look(now, out);
+                self.look_for_leader(now, out);
             }
 
             // The vote in this notification still counts. The sender would resend the vote only
             // after a backoff.
             let ctx = &mut election_ctx(now, &self.disk, out);
-            outcome = self.election.on_notification(from, &said, ctx);
+            outcome = self.election.on_notification(from, &message, ctx);
         }
 
-        self.decide(now, outcome, out);
+        self.start_role_if_decided(now, outcome, out);
     }
 
-    fn tell_election(&mut self) {
+    fn update_election_configs(&mut self) {
         let committed = self.configs.committed();
         let newer = self.configs.newer();
         self.election.set_configs(committed, newer);
@@ -481,52 +529,51 @@ impl Peer {
         (configs.committed().version, configs.last_seen().version)
     }
 
-    fn look(&mut self, now: PeerTime, out: &mut Vec<Output>) {
+    fn look_for_leader(&mut self, now: PeerTime, out: &mut Vec<Output>) {
         assert!(self.disk.has_tree(), "an election without a tree");
-        self.role = Role::Looking;
-        let lost = self.lost.take();
+        self.role = PeerRole::Looking;
+        let former_leader = self.former_leader.take();
 
         let own = Candidacy {
             abstains: self.superseded_by.is_some(),
             ..candidacy(&self.disk)
         };
         let ctx = &mut election_ctx(now, &self.disk, out);
-        self.election.look(own, lost, ctx);
+        self.election.look_for_leader(own, former_leader, ctx);
     }
 
-    fn decide(&mut self, now: PeerTime, outcome: Option<Outcome>, out: &mut Vec<Output>) {
+    fn start_role_if_decided(
+        &mut self,
+        now: PeerTime,
+        outcome: Option<Outcome>,
+        out: &mut Vec<Output>,
+    ) {
         if let Some(Outcome::Decided(status)) = outcome {
-            self.become_role(now, status, false, out);
+            self.become_role(now, status, Fetch::Difference, out);
             let ctx = &mut election_ctx(now, &self.disk, out);
             self.election.announce_to_lost_voters(ctx);
         }
     }
 
-    fn become_role(
-        &mut self,
-        now: PeerTime,
-        status: Status,
-        wants_snapshot: bool,
-        out: &mut Vec<Output>,
-    ) {
+    fn become_role(&mut self, now: PeerTime, status: Status, fetch: Fetch, out: &mut Vec<Output>) {
         assert!(self.disk.has_tree(), "a new role without a tree");
         self.status = status;
         out.push(Output::Became(status));
 
         let floor = self.accepted_elsewhere;
         let attempts = self.attempts;
-        let counting = self.election.counting();
+        let quorum_rule = self.election.quorum_rule();
         self.attempts = attempts.saturating_add(u32::from(status == Status::Leading));
 
-        let (_, mut ctx) = self.role(now, out);
+        let (_, mut ctx) = self.role_and_ctx(now, out);
         let role = match status {
             Status::Leading => {
-                let mut leader = Leader::new(floor, attempts, counting, &mut ctx);
+                let mut leader = Leader::new(floor, attempts, quorum_rule, &mut ctx);
                 leader.advance(&mut ctx);
-                Role::Leading(leader)
+                PeerRole::Leading(leader)
             }
             Status::Following(leader) | Status::Observing(leader) => {
-                Role::Learning(Learner::new(leader, wants_snapshot, &mut ctx))
+                PeerRole::Learning(Learner::new(leader, fetch, &mut ctx))
             }
             Status::Looking => return,
         };
@@ -535,111 +582,113 @@ impl Peer {
 
     /// Ends the role and closes its links. The next role starts when the disk is idle.
     fn end_role(&mut self, end: End, out: &mut Vec<Output>) {
-        let role = std::mem::replace(&mut self.role, Role::Stopped);
-        self.lost = match &role {
-            Role::Learning(learner) if learner.serving().is_some() => Some(learner.leader()),
+        let role = std::mem::replace(&mut self.role, PeerRole::Stopped);
+        self.former_leader = match &role {
+            PeerRole::Learning(learner) if learner.serving().is_some() => Some(learner.leader()),
             _ => None,
         };
         self.last_end = Some(end.summary(self.detector.role_timed_out));
-        if let (Role::Leading(_), End::Look(_) | End::NoContact(_)) = (&role, &end) {
-            self.election.failed_to_lead(self.attempts, &self.config);
+        if let (PeerRole::Leading(_), End::Look(_) | End::NoContact(_)) = (&role, &end) {
+            self.election
+                .yield_after_failures(self.attempts, &self.config);
         }
 
         let next = match (&role, end) {
-            (Role::Learning(learner), End::Resync(_)) => Next::Resync(learner.leader()),
+            (PeerRole::Learning(learner), End::Resync(_)) => NextRole::Resync(learner.leader()),
             (_, End::Look(_) | End::NoContact(_) | End::Resync(_)) => {
                 if self.configs.is_observer() {
-                    Next::LookIn(self.config.observer_election_delay)
+                    NextRole::LookIn(self.config.observer_election_delay)
                 } else {
-                    Next::Look
+                    NextRole::Look
                 }
             }
-            (_, End::LookLater(_)) => Next::LookIn(self.config.min_notification),
+            (_, End::LookLater(_)) => NextRole::LookIn(self.config.min_notification),
             // The network may return at any moment, so this server takes part in the election, but
             // not as a candidate.
             (_, End::StepDown(_)) if self.detector.role_timed_out => {
-                self.election.lost_followers();
-                Next::Look
+                self.election.yield_after_silence();
+                NextRole::Look
             }
-            (_, End::StepDown(_)) => Next::LookIn(STEP_DOWN_PAUSE),
+            (_, End::StepDown(_)) => NextRole::LookIn(STEP_DOWN_PAUSE),
             (_, End::Outdated(epoch)) => {
                 self.accepted_elsewhere = self.accepted_elsewhere.max(epoch);
-                Next::Look
+                NextRole::Look
             }
             // The successor must not count on this server for a quorum.
-            (Role::Leading(_), End::Designated(_))
+            (PeerRole::Leading(_), End::Designated(_))
                 if self.is_stopping || self.data_dir == DataDirHealth::Hangs =>
             {
-                Next::LookIn(STEP_DOWN_PAUSE)
+                NextRole::LookIn(STEP_DOWN_PAUSE)
             }
-            (Role::Leading(old), End::Designated(leader)) if old.has_announced_successor() => {
-                Next::HandedOver(leader)
+            (PeerRole::Leading(old), End::Designated(leader)) if old.has_announced_successor() => {
+                NextRole::HandedOver(leader)
             }
-            (_, End::Designated(leader)) => Next::Designated(leader),
-            (_, End::HandedOver(leader)) => Next::HandedOver(leader),
+            (_, End::Designated(leader)) => NextRole::Designated(leader),
+            (_, End::HandedOver(leader)) => NextRole::HandedOver(leader),
         };
 
         out.push(Output::Leases(leases::Input::RoleEnded));
         match role {
-            Role::Leading(leader) => leader.close(out),
-            Role::Learning(learner) => learner.close(&mut self.disk, out),
+            PeerRole::Leading(leader) => leader.close(out),
+            PeerRole::Learning(learner) => learner.close(&mut self.disk, out),
             _ => {}
         }
 
         self.disk.drop_sync_responses();
-        self.trees.role_ended();
+        self.trees.on_role_end();
         self.status = Status::Looking;
         out.push(Output::Became(Status::Looking));
         self.election.pause();
-        self.role = Role::AwaitingDisk(next, DeferredNotifications::new());
+        self.role = PeerRole::AwaitingDisk(next, DeferredNotifications::new());
     }
 
     /// Starts the next role once all disk writes have completed.
     fn proceed_once_disk_is_idle(&mut self, now: PeerTime, out: &mut Vec<Output>) {
-        if let Role::Pausing(until, deferred) = &mut self.role
+        if let PeerRole::Pausing(until, deferred) = &mut self.role
             && *until <= now
         {
-            self.role = Role::AwaitingDisk(Next::Look, std::mem::take(deferred));
+            self.role = PeerRole::AwaitingDisk(NextRole::Look, std::mem::take(deferred));
         }
 
-        let Role::AwaitingDisk(..) = &self.role else {
+        let PeerRole::AwaitingDisk(..) = &self.role else {
             return;
         };
         // Votes and promises must rest only on what is durable, so the backlog is written first (P1
-        // and P2). If the log ends in a later epoch than `currentEpoch`, `recover_epoch` starts one
+        // and P2). If the log ends in a later epoch than `currentEpoch`, `check_or_repair_epoch` starts one
         // more write to repair that, or stops the server if that epoch was never accepted.
-        if !self.disk.is_idle() || !self.recover_epoch(out) {
+        if !self.disk.is_idle() || !self.check_or_repair_epoch(out) {
             return;
         }
 
-        let role = std::mem::replace(&mut self.role, Role::Stopped);
-        let Role::AwaitingDisk(next, deferred) = role else {
+        let role = std::mem::replace(&mut self.role, PeerRole::Stopped);
+        let PeerRole::AwaitingDisk(next, deferred) = role else {
             return;
         };
         // The successor of a planned hand-over may have died, so an election follows if it starts
         // no epoch in time.
         self.successor_due =
-            matches!(next, Next::HandedOver(_)).then(|| now + self.config.hand_over_limit());
+            matches!(next, NextRole::HandedOver(_)).then(|| now + self.config.hand_over_limit());
         match next {
             // A former leader pauses so that the others elect a leader without it. The pause is
             // also an observer's election delay, and a learner's backoff from a leader that it
             // cannot join.
-            Next::LookIn(pause) => {
-                self.role = Role::Pausing(now + pause, deferred);
+            NextRole::LookIn(pause) => {
+                self.role = PeerRole::Pausing(now + pause, deferred);
                 return;
             }
-            Next::Look => self.look(now, out),
-            Next::Resync(leader) => {
+            NextRole::Look => self.look_for_leader(now, out),
+            NextRole::Resync(leader) => {
                 // This server rejoins the same leader, and requests a snapshot. The end of the role
                 // has paused the election, which must be settled again to tell LOOKING servers who
                 // leads.
-                self.election.settle(self.status_under(leader));
-                self.join(now, leader, true, out);
+                let status = self.status_under(leader);
+                self.election.settle_on_last_leader(status);
+                self.become_role(now, status, Fetch::Snapshot, out);
             }
-            Next::Designated(leader) | Next::HandedOver(leader) => {
+            NextRole::Designated(leader) | NextRole::HandedOver(leader) => {
                 // No election took place, so this server makes up the vote that it reports to
                 // LOOKING servers. The epoch is unknown until this server serves, when
-                // `Election::joined` sets it.
+                // `Election::on_serving` sets it.
                 let vote = Vote {
                     leader,
                     zxid: self.disk.log().last(),
@@ -648,14 +697,15 @@ impl Peer {
                 };
                 // The election gets the current configurations, which a reconfiguration may just
                 // have changed.
-                self.tell_election();
-                self.election.designate(vote, self.status_under(leader));
-                self.join(now, leader, false, out);
+                self.update_election_configs();
+                let status = self.status_under(leader);
+                self.election.settle_on_successor(vote, status);
+                self.become_role(now, status, Fetch::Difference, out);
             }
         }
 
-        for (from, said) in deferred {
-            self.heard(now, from, said, out);
+        for (from, message) in deferred {
+            self.pass_to_election(now, from, message, out);
         }
     }
 
@@ -669,21 +719,10 @@ impl Peer {
         }
     }
 
-    fn join(
-        &mut self,
-        now: PeerTime,
-        leader: ServerId,
-        wants_snapshot: bool,
-        out: &mut Vec<Output>,
-    ) {
-        let status = self.status_under(leader);
-        self.become_role(now, status, wants_snapshot, out);
-    }
-
     /// A log with a transaction of some epoch also has that epoch's initial history. So the epoch
     /// was entered, even if a crash prevented the epoch file from being written. This does not hold
     /// for a lost server. Returns true if there is nothing to repair.
-    fn recover_epoch(&mut self, out: &mut Vec<Output>) -> bool {
+    fn check_or_repair_epoch(&mut self, out: &mut Vec<Output>) -> bool {
         let last = self.disk.log().last().epoch();
         let disk = &mut self.disk;
         if last <= disk.current_epoch() || disk.standing().is_lost() {
@@ -696,7 +735,7 @@ impl Peer {
         }
 
         let accepted = disk.accepted_epoch();
-        self.role = Role::Stopped;
+        self.role = PeerRole::Stopped;
         out.push(Output::Stop(EpochNotAccepted { last, accepted }));
         false
     }
@@ -709,11 +748,11 @@ impl Peer {
 
     fn role_deadline(&self) -> Option<PeerTime> {
         match &self.role {
-            Role::AwaitingDisk(..) | Role::Stopped => None,
-            Role::Pausing(until, _) => Some(*until),
-            Role::Looking => self.election.deadline(),
-            Role::Leading(leader) => Some(leader.deadline(&self.config)),
-            Role::Learning(learner) => learner.deadline(&self.config),
+            PeerRole::AwaitingDisk(..) | PeerRole::Stopped => None,
+            PeerRole::Pausing(until, _) => Some(*until),
+            PeerRole::Looking => self.election.deadline(),
+            PeerRole::Leading(leader) => Some(leader.deadline(&self.config)),
+            PeerRole::Learning(learner) => learner.deadline(&self.config),
         }
     }
 
@@ -773,8 +812,8 @@ impl Peer {
     /// The epoch of the ensemble, if this server serves clients in it.
     pub fn serving(&self) -> Option<Epoch> {
         match &self.role {
-            Role::Leading(leader) => leader.serving(),
-            Role::Learning(learner) => learner.serving(),
+            PeerRole::Leading(leader) => leader.serving(),
+            PeerRole::Learning(learner) => learner.serving(),
             _ => None,
         }
     }
@@ -828,8 +867,8 @@ impl Peer {
 
     /// How often this server gave up leading, before serving, because one of its voters went back
     /// to LOOKING.
-    pub fn deserted(&self) -> u64 {
-        self.deserted
+    pub fn aborted_leaderships(&self) -> u64 {
+        self.aborted_leaderships
     }
 
     /// The connected learners of a leader, or the connected observers of a follower.
@@ -861,15 +900,15 @@ impl Peer {
     /// How many sync requests are pending at this leader.
     pub fn pending_sync_count(&self) -> usize {
         match &self.role {
-            Role::Leading(leader) => leader.pending_sync_count(),
+            PeerRole::Leading(leader) => leader.pending_sync_count(),
             _ => 0,
         }
     }
 
     /// How many learners this server is synchronising, with or without a snapshot as given.
-    pub fn syncs_under_way(&self, with_snapshot: bool) -> u64 {
+    pub fn syncs_under_way(&self, kind: SyncKind) -> u64 {
         let master = self.role.master();
-        master.map_or(0, |master| syncs_under_way(master.links(), with_snapshot))
+        master.map_or(0, |master| syncs_under_way(master.links(), kind))
     }
 }
 

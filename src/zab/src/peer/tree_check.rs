@@ -27,7 +27,7 @@ use base::time::PeerTime;
 use proto::additions::tree_check::{Tally, TreeCheck};
 use proto::quorum::QuorumPacket;
 
-use super::{Peer, Role};
+use super::{Peer, PeerRole};
 use crate::errors::Cause;
 use crate::role::End;
 use crate::{Output, Status};
@@ -77,7 +77,7 @@ struct Poll {
 }
 
 impl TreeChecker {
-    pub(super) fn role_ended(&mut self) {
+    pub(super) fn on_role_end(&mut self) {
         self.own = None;
         self.poll = None;
         self.tally = None;
@@ -86,7 +86,7 @@ impl TreeChecker {
         }
     }
 
-    pub(super) fn tree_replaced(&mut self) {
+    pub(super) fn on_tree_replaced(&mut self) {
         self.verdict = TreeVerdict::Unknown;
         self.may_repair = false;
         self.attempts = 0;
@@ -143,7 +143,7 @@ impl Peer {
         self.count_digests(now, out)?;
 
         if let Some(committed) = self.commit_point()
-            && let Role::Leading(leader) = &self.role
+            && let PeerRole::Leading(leader) = &self.role
             && self.trees.poll.is_none()
         {
             // A partner may have applied early commits, and no member can measure a zxid that it
@@ -160,7 +160,7 @@ impl Peer {
         Ok(())
     }
 
-    pub(super) fn tree_measured(
+    pub(super) fn on_tree_measured(
         &mut self,
         now: PeerTime,
         zxid: Zxid,
@@ -181,7 +181,7 @@ impl Peer {
         self.apply_tally(now, out)
     }
 
-    pub(super) fn tree_check_packet(
+    pub(super) fn on_tree_check_packet(
         &mut self,
         now: PeerTime,
         link: LinkId,
@@ -327,7 +327,7 @@ impl Peer {
 
     pub(super) fn upstream(&self) -> Option<LinkId> {
         match &self.role {
-            Role::Learning(learner) => learner.serving().and(learner.link()),
+            PeerRole::Learning(learner) => learner.serving().and(learner.link()),
             _ => None,
         }
     }

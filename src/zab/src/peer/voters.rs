@@ -26,8 +26,8 @@ use base::ids::ServerId;
 use base::time::PeerTime;
 use proto::additions::trailer::MemberSummary;
 
-use super::{Peer, Role, election_ctx};
-use crate::ballot::Report;
+use super::{Peer, PeerRole, election_ctx};
+use crate::ballot::ElectionMessage;
 use crate::errors::Cause;
 use crate::own_record::OwnHistory;
 use crate::role::End;
@@ -36,13 +36,15 @@ use crate::{Mark, Output, vote};
 impl Peer {
     /// Merges what another member knows about who has had data into this member's record. If that
     /// shows this member to be emptied or stale, the member gives up its vote and its role.
-    pub(super) fn hear_who_had_data(
+    pub(super) fn learn_who_had_data(
         &mut self,
         from: ServerId,
-        said: &Report,
+        message: &ElectionMessage,
         out: &mut Vec<Output>,
     ) {
-        let Some(trailer) = said.sender() else { return };
+        let Some(trailer) = message.sender() else {
+            return;
+        };
         if !self.configs.lists(from) {
             return;
         }
@@ -74,7 +76,7 @@ impl Peer {
             out,
         );
 
-        if !has_voted || matches!(self.role, Role::Stopped) {
+        if !has_voted || matches!(self.role, PeerRole::Stopped) {
             return;
         }
         let reason = if is_lost {
@@ -98,30 +100,30 @@ impl Peer {
 
     /// If so, the others may serve without this member, which must no longer count on empty voters
     /// after a recovery.
-    fn has_history_reached_quorum(&self, from: ServerId, said: &MemberSummary) -> bool {
-        let has_history = !said.is_empty && !said.record.standing.is_lost();
+    fn has_history_reached_quorum(&self, from: ServerId, message: &MemberSummary) -> bool {
+        let has_history = !message.is_empty && !message.record.standing.is_lost();
         let is_reached =
-            |id| [self.config.id, from].contains(&id) || said.record.reached.contains_key(&id);
+            |id| [self.config.id, from].contains(&id) || message.record.reached.contains_key(&id);
         has_history
-            && said.record.identity == self.disk.record().identity
+            && message.record.identity == self.disk.record().identity
             && self.configs.met(is_reached)
     }
 
-    fn is_stale(&self, witness: ServerId, said: &MemberSummary) -> bool {
+    fn is_stale(&self, informant: ServerId, message: &MemberSummary) -> bool {
         let quorum = self.configs.quorum();
-        let position = said.record.reached.get(&self.config.id);
+        let position = message.record.reached.get(&self.config.id);
         let is_behind = vote::is_stale(
             self.disk.history(),
             position,
-            said.history.unwrap_or_default(),
+            message.history.unwrap_or_default(),
         );
-        let could_witness_lead = quorum.is_voter(witness) && quorum.has_weight(witness);
-        is_behind && could_witness_lead && self.serving().is_none()
+        let could_informant_lead = quorum.is_voter(informant) && quorum.has_weight(informant);
+        is_behind && could_informant_lead && self.serving().is_none()
     }
 
     /// Spreads what a completed write has changed. Members that have a leader send no notifications
     /// otherwise. `history_before` applies to the time before the write.
-    pub(super) fn spread_who_had_data(
+    pub(super) fn announce_record_after(
         &mut self,
         now: PeerTime,
         mark: Mark,

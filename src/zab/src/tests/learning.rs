@@ -597,7 +597,7 @@ fn a_server_that_may_have_lost_data_does_not_vote_and_gets_a_snapshot() {
 #[test]
 fn ackepoch_counts_although_log_is_out_of_space() {
     let mut script = Script::new(config(1, members(3, 0)), used(3, 3));
-    script.peer.log_is_outgrown();
+    script.peer.mark_log_out_of_space();
     script.find_leader();
     script.step(Input::Connected(ServerId(2), UP));
     script.step(Input::Packet(UP, leader_info(2)));
@@ -609,7 +609,7 @@ fn ackepoch_counts_although_log_is_out_of_space() {
 #[test]
 fn a_log_that_has_outgrown_its_disk_takes_no_diff_of_a_new_leader() {
     let mut script = Script::new(config(1, members(3, 0)), used(3, 3));
-    script.peer.log_is_outgrown();
+    script.peer.mark_log_out_of_space();
     script.find_leader();
     script.step(Input::Connected(ServerId(2), UP));
     script.step(Input::Packet(UP, leader_info(2)));
@@ -625,7 +625,7 @@ fn outgrown() -> Script {
     let mut durable = used(5, 2);
     durable.accepted_epoch = Epoch(2);
     let mut script = Script::new(config(1, members(3, 0)), durable);
-    script.peer.log_is_outgrown();
+    script.peer.mark_log_out_of_space();
     script.find_leader();
     script.step(Input::Connected(ServerId(2), UP));
     let out = script.step(Input::Packet(UP, leader_info(2)));

@@ -79,7 +79,9 @@ fn snapshot_and_diff_syncs_are_counted_separately() {
     script.greet(5, 1);
     assert_eq!(script.ack_epoch(4, 1, Zxid(-1))[0], "4 <- snapshot");
     assert_eq!(script.ack_epoch(5, 1, z(1, 3))[0], "5 <- DIFF 1.3");
-    let under_way = |script: &Script| [true, false].map(|with| script.peer.syncs_under_way(with));
+    let under_way = |script: &Script| {
+        [SyncKind::Snapshot, SyncKind::Log].map(|kind| script.peer.syncs_under_way(kind))
+    };
     assert_eq!(under_way(&script), [1, 1]);
     script.from(5, PacketKind::ACK, z(2, 0));
     assert_eq!(under_way(&script), [1, 0]);
@@ -127,7 +129,7 @@ fn voter_looks(
     script.pass(after);
     let vote = said(proto::election::PeerState::Looking, 3, z(1, 3), 1);
     let out = script.step(Input::Notification(ServerId(voter), vote));
-    (out, script.peer.deserted())
+    (out, script.peer.aborted_leaderships())
 }
 
 #[test]

@@ -341,9 +341,9 @@ fn restored_one_by_one() -> Cluster {
         copy(&mut cluster, id)
     });
     cluster.commit(1);
-    let witness = copy(&mut cluster, 2);
+    let informant = copy(&mut cluster, 2);
     (1..=3).for_each(|id| cluster.crash(id));
-    start_from(&mut cluster, 2, witness);
+    start_from(&mut cluster, 2, informant);
     start_from(&mut cluster, 3, newest);
     assert_no_leader(&mut cluster);
 

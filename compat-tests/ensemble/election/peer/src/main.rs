@@ -67,7 +67,7 @@ async fn run(id: ServerId, committed: Membership, candidacy: Candidacy) {
     let (net, mut inbox) = ElectionNet::start(net).await.expect("the election port");
     let clock = Clock::start();
     let mut out = Vec::new();
-    election.look(
+    election.look_for_leader(
         candidacy,
         None,
         &mut ElectionCtx::without_trailer(clock.now(), &mut out),
@@ -101,7 +101,7 @@ async fn run(id: ServerId, committed: Membership, candidacy: Candidacy) {
                 println!("newer configuration {:x}", config.version);
                 election.set_configs(&config, None);
                 net.reconfigure(&config, None);
-                election.look(
+                election.look_for_leader(
                     candidacy,
                     None,
                     &mut ElectionCtx::without_trailer(clock.now(), &mut out),
