@@ -1,8 +1,8 @@
-//! What a notification says, decoded.
+//! Decodes the notifications of an election.
 //!
 //! On the wire, a server that casts no vote fills the vote's fields with sentinels. Only this
-//! module knows those: the election sees a [`Ballot`]. Java uses the same sentinels, but never
-//! defers.
+//! module knows those: the election sees a [`Ballot`]. Java uses the same sentinels, but sends
+//! no `Deferred`.
 //!
 //! | Ballot | leader | zxid | epoch |
 //! |---|---|---|---|
@@ -29,8 +29,10 @@ const LOST_DATA: Zxid = Zxid::NONE;
 pub enum Ballot {
     /// The server proposes this leader, or has it.
     For(Vote),
-    /// The server is lost, and has no vote. It names itself unless it also yields or abstains, and
-    /// may then lead if it has a copy. The trailer says where that ends.
+    /// The server may lack writes that it has acknowledged, and so has no vote. The server names
+    /// itself as the candidate, unless it stays out of this election for another reason. Such a
+    /// candidate may lead if its files are an old copy of the ensemble's history. The trailer says
+    /// where that copy ends.
     Lost {
         candidate: Option<ServerId>,
         epoch: Epoch,
@@ -38,7 +40,8 @@ pub enum Ballot {
     /// The server has no candidate, and gives its own history. It is no voter, yields after it has
     /// failed to lead, or abstains because its ensemble has been recovered elsewhere.
     Withheld { zxid: Zxid, epoch: Epoch },
-    /// The server waits for the invitation from a copy.
+    /// The server names no candidate, because a lost voter has a better history, and is expected to
+    /// lead.
     Deferred { zxid: Zxid },
     /// The server takes no part: it is an observer that has heard no vote yet, or is foreign to the
     /// receiver.
@@ -95,13 +98,14 @@ impl Ballot {
         }
     }
 
-    /// What a server sends in place of this ballot while it defers to a copy.
+    /// What a server sends in place of this ballot while it waits for a lost voter to lead.
     #[must_use]
     pub(crate) fn deferred(self) -> Ballot {
         let (_, zxid, _) = self.fields();
         Ballot::Deferred { zxid }
     }
 
+    /// Decodes the sentinels of a notification, by the table at the top.
     pub fn of(message: &Notification) -> Ballot {
         let candidate = Some(message.leader).filter(|leader| *leader != NOBODY);
         let is_looking = message.state == PeerState::Looking;
@@ -120,6 +124,7 @@ impl Ballot {
         }
     }
 
+    /// Encodes the ballot as a notification's leader, zxid and epoch.
     fn fields(self) -> (ServerId, Zxid, Epoch) {
         match self {
             Ballot::For(vote) => (vote.leader, vote.zxid, vote.peer_epoch),

@@ -11,6 +11,7 @@ use crate::disk::Disk;
 use crate::quorum::Quorum;
 use crate::{Output, Write};
 
+/// The configurations that this server knows: the committed one, and perhaps a newer, proposed one.
 #[derive(Debug)]
 pub(super) struct PeerMemberships {
     me: ServerId,
@@ -90,7 +91,8 @@ impl PeerMemberships {
             .any(|members| members.servers.contains_key(&id))
     }
 
-    /// An unlisted server is a non-voting follower, not an observer.
+    /// Whether the committed configuration lists this server as an observer. An unlisted server is
+    /// a non-voting follower, not an observer.
     pub(super) fn is_observer(&self) -> bool {
         let listed = self.committed().servers.get(&self.me);
         listed.is_some_and(|server| server.role == Role::Observer)
@@ -128,7 +130,8 @@ impl PeerMemberships {
         }
     }
 
-    /// Activates a configuration. Returns true if this server becomes an observer or stops being
+    /// Stores and activates a configuration, unless that is no newer than the committed one or
+    /// reconfiguration is disabled. Returns true if this server becomes an observer or stops being
     /// one.
     pub(super) fn commit(
         &mut self,
@@ -153,6 +156,7 @@ impl PeerMemberships {
         was_observer != self.is_observer()
     }
 
+    /// Tells the driver which configurations now apply.
     fn announce(&self, out: &mut Vec<Output>) {
         out.push(Output::Configure {
             committed: self.committed().clone(),

@@ -16,12 +16,15 @@ use crate::own_record::{OwnHistory, OwnRecord};
 use crate::timeline::Lineage;
 use crate::{Durable, LogShape, Mark, Output, Txn, Write};
 
+/// The state of the disk as it will be once all writes in flight have completed, and how far those
+/// writes have got.
 #[derive(Debug)]
 pub(super) struct Disk {
     accepted_epoch: Epoch,
     current_epoch: Epoch,
-    /// What the leader of the current epoch announced: see `fencing`. Not durable, because `None`
-    /// is always safe.
+    /// The epoch since which all leaders have logged a fence for each session that moved, as the
+    /// leader of the current epoch announced (`fencing`). Not durable, because `None` is always
+    /// safe.
     pub(super) fenced_since: Option<Epoch>,
     /// The log, including entries that are not durable yet.
     log: LogShape,
@@ -48,6 +51,7 @@ pub(super) struct Disk {
 }
 
 impl Disk {
+    /// Takes over the state that the driver has found at startup. The whole log is durable then.
     pub(super) fn new(durable: Durable) -> Disk {
         let last = durable.log.last();
         assert!(
@@ -107,13 +111,15 @@ impl Disk {
         self.own.assume_loss(record);
     }
 
-    /// Older positions remain true, so no write is requested. The driver stores the positions
-    /// periodically.
+    /// Replaces the record's positions: for each voter, the last committed zxid that the voter is
+    /// known to have acknowledged. Older positions remain true, so no write is requested. The
+    /// driver stores the positions periodically.
     pub(super) fn set_reached(&mut self, reached: BTreeMap<ServerId, Zxid>) {
         self.own.set_positions(reached);
     }
 
-    /// See [`MemberSummary::history`]. A history that may be incomplete counts as none.
+    /// How far this server's history reaches: see [`MemberSummary::history`]. A lost server's
+    /// history may be incomplete, and so counts as none.
     pub(super) fn history(&self) -> Zxid {
         if self.standing().is_lost() {
             return Zxid::ZERO;
@@ -121,11 +127,13 @@ impl Disk {
         crate::vote::history(self.current_epoch, self.log.last())
     }
 
-    /// See [`MemberSummary::copy_end`].
+    /// The end of the log, if this server has no vote but may lead from its files: see
+    /// [`MemberSummary::copy_end`].
     pub(super) fn copy_end(&self) -> Option<Zxid> {
         (self.standing().may_lead() == Lead::FromCopy).then(|| self.log.last())
     }
 
+    /// What the record's timeline proves about this server's history.
     pub(super) fn lineage(&self) -> Lineage<'_> {
         Lineage::new(&self.record().timeline, self.current_epoch, self.log.last())
     }
@@ -199,7 +207,8 @@ impl Disk {
         self.pending.is_empty()
     }
 
-    /// Checked after every step.
+    /// Asserts that the commit point and the durable end lie within the log. Called after every
+    /// step.
     pub(super) fn assert_order(&self) {
         let last = self.log.last();
         assert!(
@@ -221,6 +230,9 @@ impl Disk {
         !self.pending.iter().any(|mark| matches!(mark, Mark::Log(_)))
     }
 
+    /// Asks the driver for a write, and at once updates the state that roles see. The write is
+    /// pending until [`Disk::on_persisted`]. Panics if the write would break an invariant, such as
+    /// truncating an applied transaction.
     pub(super) fn write(&mut self, write: Write, out: &mut Vec<Output>) {
         match &write {
             Write::AcceptedEpoch(epoch) => {
@@ -271,11 +283,14 @@ impl Disk {
         self.has_tree
     }
 
+    /// Has the driver free the tree, and receive a snapshot on this link.
     pub(super) fn receive_snapshot(&mut self, link: LinkId, out: &mut Vec<Output>) {
         self.has_tree = false;
         out.push(Output::ReceiveSnapshot(link));
     }
 
+    /// Replaces the tree and the log by the received snapshot. The record is written first, so that
+    /// after a crash the new files do not pass for the old ones.
     pub(super) fn install(&mut self, link: LinkId, zxid: Zxid, out: &mut Vec<Output>) {
         if let Some(record) = self.own.confirm_loss() {
             self.write(Write::Record(Box::new(record)), out);
@@ -285,7 +300,8 @@ impl Disk {
         self.write(Write::Snapshot { link, zxid }, out);
     }
 
-    /// Records a completed write.
+    /// Records a completed write. Writes complete in order, and one [`Mark::Log`] may cover several
+    /// appends.
     pub(super) fn on_persisted(&mut self, mark: Mark) {
         let Mark::Log(zxid) = mark else {
             let expected = self.pending.pop_front();
@@ -311,7 +327,9 @@ impl Disk {
         self.durable = zxid;
     }
 
-    /// Advances the commit point to `zxid`, and delivers. Lower values are ignored.
+    /// Advances the commit point to `zxid`, and has the driver apply the log up to there. Queued
+    /// responses are emitted in between, each after the zxid that the response waits for. Lower
+    /// values are ignored.
     pub(super) fn commit(&mut self, zxid: Zxid, out: &mut Vec<Output>) {
         assert!(
             zxid <= self.committed || self.log.contains(zxid),
@@ -353,6 +371,7 @@ impl Disk {
         self.after_delivery.clear();
     }
 
+    /// Forgets the log's entries up to `zxid`, but none that is not committed.
     pub(super) fn purge(&mut self, zxid: Zxid) {
         self.log.purge(zxid.min(self.committed));
     }

@@ -4,13 +4,17 @@
 //! (`pipeline::forward`). A Java leader logs no such fence, and may have served an epoch that the
 //! member never saw. So each leader announces in NEWLEADER the first epoch of an unbroken series of
 //! fencing leaders. Java has no counterpart.
+//!
+//! A fence is a transaction that records that a session has resumed on another connection.
 
 use base::ids::Epoch;
 
 use crate::election::QuorumRule;
 use crate::role::RoleCtx;
 
-/// What a new leader of `epoch` announces. Call before the record and the current epoch change.
+/// The first epoch of the unbroken series of fencing leaders that the new leader of `epoch`
+/// continues. `None` if this leader logs no fences. Call before the record and the current epoch
+/// change.
 pub(super) fn fenced_since(
     epoch: Epoch,
     quorum_rule: QuorumRule,

@@ -19,7 +19,8 @@ pub(super) struct Follower {
     epoch: Epoch,
     /// Proposals not yet acknowledged, in log order.
     unacked: VecDeque<Zxid>,
-    /// The leader has the log up to here on its disk, so this server's disk completes the quorum.
+    /// The last EARLYCOMMIT. The leader has the log up to here on its disk, so this server's disk
+    /// completes the quorum.
     early_commit: Zxid,
 }
 
@@ -36,7 +37,8 @@ impl Follower {
         self.epoch
     }
 
-    /// Sends one ACK per proposal, because Java leaders count them individually.
+    /// Acknowledges the proposals that are durable, and applies the early commits among them. Sends
+    /// one ACK per proposal, because Java leaders count them individually.
     pub(super) fn on_persisted(&mut self, link: LinkId, ctx: &mut RoleCtx<'_>) {
         let durable = ctx.disk.durable();
         while let Some(zxid) = pop_if(&mut self.unacked, |zxid| *zxid <= durable) {
@@ -50,6 +52,11 @@ impl Follower {
             .commit(self.early_commit.min(ctx.disk.durable()), ctx.out);
     }
 
+    /// Handles a packet from the leader: logs a proposal, applies a commit, or activates a
+    /// configuration, which may end the role.
+    ///
+    /// `reconfig` keeps a proposed configuration until the commit. `observers` is present if this
+    /// follower serves observers, which get each commit.
     pub(super) fn on_packet(
         &mut self,
         leader: ServerId,

@@ -1,8 +1,9 @@
 //! Keeps out members with the data of another ensemble, or of another branch of this ensemble's
 //! history.
 //!
-//! Zxids and epochs only compare histories of one ensemble. A volume from elsewhere may have higher
-//! ones, and would then replace everybody's tree. Java has no counterpart.
+//! An ensemble's **identity** is a random number that each member stores with the data. Zxids and
+//! epochs only compare histories of one ensemble. A volume from elsewhere may have higher ones, and
+//! would then replace everybody's tree. Java has no counterpart.
 //!
 //! ```text
 //!        a leader chooses one,              a quorum of Ferrokeeper
@@ -99,8 +100,11 @@ pub fn is_successor(own: &MemberRecord, last: Zxid, other: &MemberSummary) -> bo
         && other.history.is_none_or(|history| history > last)
 }
 
-/// A new leader stores the identity of its epoch. `brought` are the identities of the voters that
-/// have promised. If nobody has one, the leader takes `continued`, or draws a new one.
+/// Chooses and stores the identity of a new leader's epoch.
+///
+/// `brought` are the identities of the voters that have promised. A confirmed identity wins over a
+/// tentative one, and then the leader's own wins. If nobody has one, the leader takes `continued`,
+/// the ensemble that its restored files came from, or else draws a new identity.
 pub(super) fn choose(
     brought: impl Iterator<Item = Identity>,
     continued: Option<EnsembleId>,
@@ -121,7 +125,8 @@ pub(super) fn choose(
         .update_record(|record| record.identity = Some(chosen), ctx.out);
 }
 
-/// A serving leader confirms its identity once the voters that have stored it form a quorum.
+/// Confirms a serving leader's identity, once the voters for which `has_stored` holds form a
+/// quorum.
 pub(super) fn confirm(has_stored: impl Fn(ServerId) -> bool, ctx: &mut RoleCtx<'_>) {
     let Some(own) = ctx.disk.record().identity else {
         return;
@@ -138,9 +143,11 @@ pub(super) fn confirm(has_stored: impl Fn(ServerId) -> bool, ctx: &mut RoleCtx<'
     }
 }
 
-/// A learner that has the leader's history takes over the leader's identity and the voters'
-/// positions. Called at NEWLEADER, before the current epoch is written, and with each later
-/// trailer. `None`: the leader is a Java server.
+/// Takes over the leader's identity and the voters' positions, on a learner that has the leader's
+/// history. Called at NEWLEADER, before the current epoch is written, and with each later trailer.
+///
+/// `None` stands for a Java leader. The learner then drops the positions, and keeps its own
+/// identity as a tentative one.
 pub(super) fn learn(leader: Option<&MemberSummary>, ctx: &mut RoleCtx<'_>) {
     let tentative = |own| Identity {
         is_confirmed: false,
@@ -157,7 +164,8 @@ pub(super) fn learn(leader: Option<&MemberSummary>, ctx: &mut RoleCtx<'_>) {
     );
 }
 
-/// Fails if the greeting is from a foreign learner. The caller closes the link.
+/// Fails if the FOLLOWERINFO or OBSERVERINFO is from a foreign learner, and then tells the driver
+/// and the learner why. The caller closes the link.
 pub(super) fn check_greeting(
     link: LinkId,
     server: ServerId,

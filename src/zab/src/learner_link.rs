@@ -35,9 +35,10 @@ const SILENT_INTERVALS: u32 = 4;
 /// The learners of a leader, or the observers of a follower.
 pub(super) type Links = BTreeMap<LinkId, LearnerLink>;
 
+/// One learner's connection to a leader or an observer master.
 #[derive(Debug)]
 pub(super) struct LearnerLink {
-    /// A learner that sends no id is assigned a unique negative one.
+    /// The learner's id. A learner that sends no id is assigned a unique negative one.
     pub(super) server: ServerId,
     pub(super) is_observer: bool,
     /// When the learner was last heard from.
@@ -55,10 +56,10 @@ pub(super) struct LearnerLink {
     /// The learner's FOLLOWERINFO or OBSERVERINFO and its arrival time, held while an older
     /// connection with the same server id may be alive.
     pub(super) conflict_since: Option<(PeerTime, QuorumPacket)>,
-    /// From the learner's greeting. `None` for a Java server.
+    /// The trailer of the learner's greeting. `None` for a Java server.
     pub(super) trailer: Option<GreetingTrailer>,
-    /// A Java learner's DIFF is logged only on success, because 3.4 rejoins in a loop if it cannot
-    /// read a transaction.
+    /// The log message about a Java learner's DIFF. The message is logged only on success, because
+    /// 3.4 rejoins in a loop if it cannot read a transaction.
     pub(super) deferred_log_line: Option<String>,
     /// [`Disk::record_changes`] when the learner was last sent this server's trailer.
     record_sent: u64,
@@ -88,6 +89,7 @@ pub(super) enum Phase {
     Synced {
         position: Zxid,
     },
+    /// UPTODATE was sent. The learner takes part in the broadcast.
     Live {
         acked: Zxid,
         /// By this time the learner had received everything up to this zxid, which it has not
@@ -97,6 +99,7 @@ pub(super) enum Phase {
 }
 
 impl LearnerLink {
+    /// A link on which nothing has been read yet, so the learner has no id.
     pub(super) fn new(now: PeerTime) -> LearnerLink {
         LearnerLink {
             server: ServerId(i64::MIN),
@@ -175,7 +178,8 @@ impl LearnerLink {
         after.max(up_to)
     }
 
-    /// The NEWLEADER for a learner that was sent everything up to `position`.
+    /// Returns the NEWLEADER for a learner that was sent everything up to `position`, and enters
+    /// the phase that waits for the ACK.
     pub(super) fn prepare_new_leader(
         &mut self,
         epoch: Epoch,
@@ -197,8 +201,9 @@ impl LearnerLink {
         })
     }
 
-    /// A first LEASE announces the heartbeats, so that the learner never serves without knowing of
-    /// them.
+    /// Sends UPTODATE, and registers the learner with the lease machine if there are heartbeats. A
+    /// learner that takes leases first gets a LEASE that announces the heartbeats, so that the
+    /// learner never serves without knowing of them.
     pub(super) fn send_up_to_date(
         &mut self,
         link: LinkId,
@@ -224,7 +229,7 @@ impl LearnerLink {
         ctx.send(link, self.add_trailer(packet, ctx.disk, |summary| summary));
 
         if heartbeat.is_some() {
-            let greeting = leases::Greeting {
+            let greeting = leases::LearnerGreeting {
                 server: self.server,
                 is_follower: !self.is_observer,
                 lessee: self.lessee(),
@@ -248,8 +253,9 @@ impl LearnerLink {
         ctx.send(link, self.add_trailer(packet, ctx.disk, |summary| summary));
     }
 
-    /// Call after a ping response has gone to the driver. Returns true if the learner is new or was
-    /// silent, so that its clients may be waiting for a lease.
+    /// Tells the lease machine of a ping response. Call after the response has gone to the driver.
+    /// Returns true if the learner is new or was silent, so that its clients may be waiting for a
+    /// lease.
     pub(super) fn on_ping_response(&mut self, link: LinkId, ctx: &mut RoleCtx<'_>) -> bool {
         let Some(heartbeat) = ctx.config.heartbeat else {
             return false;
@@ -279,7 +285,7 @@ impl LearnerLink {
         packet.with_trailer(&build(disk.summary()))
     }
 
-    /// Whether the learner is being synchronised, with or without a snapshot as given.
+    /// Whether the learner is being synchronised in this way.
     fn is_syncing(&self, kind: SyncKind) -> bool {
         match self.phase {
             Phase::Receiving => kind == SyncKind::Snapshot,
@@ -317,8 +323,8 @@ impl LearnerLink {
         self.heard = now;
     }
 
-    /// Part of a packet arrived. Until the learner is live its packets are short, so only complete
-    /// ones count.
+    /// Counts a part of a packet as a sign of life. Until the learner is live its packets are
+    /// short, so only complete ones count.
     pub(super) fn note_activity(&mut self, now: PeerTime) {
         if self.is_live() {
             self.heard = now;
@@ -396,9 +402,12 @@ pub(super) struct IdConflict {
     pub(super) is_rejected: bool,
 }
 
+/// The links that wait because their server id was in use, and whose wait is over: the older
+/// connection has closed, or a tick has passed.
+///
 /// A server that reconnects has usually lost its older connection. But if the older connection
-/// shows activity, two servers have the same id. Then the second is rejected, so that the first and
-/// its clients are not disturbed.
+/// shows activity meanwhile, two servers have the same id. Then the second is rejected, so that the
+/// first and its clients are not disturbed.
 pub(super) fn decided_id_conflicts(
     links: &Links,
     now: PeerTime,
@@ -440,7 +449,7 @@ impl fmt::Display for LearnerLink {
     }
 }
 
-/// How many of these learners are being synchronised, with or without a snapshot as given.
+/// How many of these learners are being synchronised in this way.
 pub(super) fn syncs_under_way(links: &Links, kind: SyncKind) -> u64 {
     links_where(links, |learner| learner.is_syncing(kind)).len() as u64
 }
@@ -450,6 +459,7 @@ pub(super) fn links_where(links: &Links, holds: impl Fn(&LearnerLink) -> bool) -
     links.map(|(link, _)| *link).collect()
 }
 
+/// Rejects a learner whose protocol is too old, or whose configuration is newer than this server's.
 pub(super) fn check_versions(info: &LearnerInfo, ctx: &RoleCtx<'_>) -> Result<(), CloseReason> {
     if info.protocol_version < PROTOCOL_VERSION {
         return Err(CloseReason::OldProtocol(info.protocol_version));

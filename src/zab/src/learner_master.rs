@@ -11,6 +11,7 @@ use crate::role::{RoleCtx, bare_packet};
 use crate::sync_plan::SyncPlan;
 use crate::{LearnerStatus, Output, SyncKind};
 
+/// A server that synchronises learners: the leader, or a follower that serves observers.
 pub(super) trait LearnerMaster {
     fn links(&self) -> &Links;
 
@@ -35,7 +36,8 @@ pub(super) trait LearnerMaster {
     /// Sends all transactions after `after`, then NEWLEADER.
     fn complete_sync(&mut self, link: LinkId, after: Zxid, ctx: &mut RoleCtx<'_>);
 
-    /// A transfer is complete. The learner's timeout applies from now on.
+    /// Notes that a log range or a snapshot has been sent. The learner's timeout applies from now
+    /// on.
     fn on_transfer_sent(&mut self, link: LinkId, now: PeerTime);
 
     fn on_bytes_read(&mut self, link: LinkId, now: PeerTime) {
@@ -156,9 +158,9 @@ pub(super) trait LearnerMaster {
         Ok(())
     }
 
-    /// The snapshot was sent. A fuzzy snapshot contains parts of later transactions, so a learner
-    /// serving from that state could expose half of a multi. Those transactions therefore follow
-    /// before NEWLEADER.
+    /// Sends the transactions after a snapshot that began at zxid `of`, and then NEWLEADER. A fuzzy
+    /// snapshot contains parts of later transactions, so a learner serving from that state alone
+    /// could expose half of a multi.
     fn on_snapshot_sent(&mut self, link: LinkId, of: Zxid, ctx: &mut RoleCtx<'_>) {
         let learner = self.links().get(&link);
         if learner.is_some_and(|learner| learner.phase == Phase::Receiving) {

@@ -2,10 +2,10 @@
 //! clock, tasks, disk or randomness. Transactions are opaque bytes with a zxid.
 //!
 //! [`Peer::step`] takes an input and the time, and returns the actions to perform. The driver
-//! performs them, preserving their order for each destination and for the disk. **An
-//! acknowledgement is sent only after what it acknowledges is durable**: the peer emits it only
-//! after the [`Input::Persisted`] of that write. The simulator drives the same code. Corresponds to
-//! Java's `QuorumPeer`, `Leader`, `LearnerHandler`, `Learner`, `Follower`, `Observer` and
+//! performs them, preserving their order for each destination and for the disk. An acknowledgement
+//! is sent only after what it acknowledges is durable: the peer emits it only after the
+//! [`Input::Persisted`] of that write. The simulator drives the same code. Corresponds to Java's
+//! `QuorumPeer`, `Leader`, `LearnerHandler`, `Learner`, `Follower`, `Observer` and
 //! `FastLeaderElection`.
 //!
 //! Deliberately absent: the oracle for two-server ensembles.
@@ -66,16 +66,22 @@ pub use role::RoleEnd;
 #[cfg(any(test, feature = "testing"))]
 pub use testing::PlainLeases;
 
+/// The settings of one member's protocol.
 #[derive(Clone, Debug)]
 pub struct PeerConfig {
     pub id: ServerId,
+    /// `tickTime`
     pub tick: Duration,
+    /// How long a learner may take to join, and a new leader to find a quorum (`initLimit`).
     pub init_limit: Duration,
+    /// How long a link may be silent once the learner serves (`syncLimit`).
     pub sync_limit: Duration,
-    /// `connectToLearnerMasterLimit`
+    /// How long a learner dials its leader (`connectToLearnerMasterLimit`).
     pub connect_limit: Duration,
-    /// `None`: failures are detected as in ZooKeeper, after `sync_limit`.
+    /// The settings of quick failure detection. `None`: failures are detected as in ZooKeeper,
+    /// after `sync_limit`.
     pub heartbeat: Option<Heartbeat>,
+    /// The first and the longest interval at which a vote is resent.
     pub min_notification: Duration,
     pub max_notification: Duration,
     /// How long an election waits for better votes after it has a quorum.
@@ -95,6 +101,7 @@ pub struct PeerConfig {
     pub early_commits: bool,
     /// As leader, this server has a fence logged for each session that moves.
     pub fences_sessions: bool,
+    /// The committed configuration at startup.
     pub committed: Membership,
     /// The configuration in `.dynamic.next`. Ignored unless its version is above the committed
     /// one's.
@@ -116,7 +123,7 @@ pub struct PeerConfig {
 }
 
 impl PeerConfig {
-    /// Rounded down to whole milliseconds.
+    /// Half a tick, rounded down to whole milliseconds.
     fn half_tick(&self) -> Duration {
         millis(self.tick.millis_i64() / 2)
     }
@@ -125,13 +132,15 @@ impl PeerConfig {
 /// The on-disk state at startup.
 #[derive(Clone, Debug)]
 pub struct Durable {
-    /// Not below `current_epoch`. If its file is missing, the epoch of the last zxid is used.
+    /// The highest epoch that this server has promised to follow. Not below `current_epoch`. If the
+    /// file is missing, the epoch of the last zxid is used.
     pub accepted_epoch: Epoch,
+    /// The last epoch whose initial history this server has stored.
     pub current_epoch: Epoch,
     pub log: LogShape,
     /// The zxid of the tree: that of the on-disk state, or the last one delivered during startup.
     pub delivered: Zxid,
-    /// The server is lost whatever its record says, because it has no current epoch, and
+    /// The server has no vote whatever its record says, because it has no current epoch, and
     /// `db.autocreate` is false. That is found again at each start, and so not stored.
     pub starts_lost: bool,
     /// The operator wants this server to start empty, so it may found an ensemble beside a voter
@@ -162,8 +171,8 @@ pub enum Input {
     /// the snapshot stream is complete. Of consecutive ACKs with counters above 0, the last one is
     /// enough.
     Packet(LinkId, QuorumPacket),
-    /// Serving follower: passed instead of the leader's SYNC if that responds to a sync from this
-    /// observer. The observer gets its response after everything committed so far, and before any
+    /// Serving follower: the leader has responded to a sync from this observer. Passed instead of
+    /// that SYNC. The observer gets its response after everything committed so far, and before any
     /// later commit.
     Synced(LinkId),
     /// Part of a packet arrived. A large packet may take longer to arrive than the timeout for a
@@ -199,9 +208,10 @@ pub enum Input {
     /// Leader: this server rejects writes because the disk is full. The leader steps down if the
     /// others form a quorum.
     OutOfSpace,
-    /// Periodically, while the appends that are not durable fill their memory budget.
+    /// The appends that are not durable yet fill their memory budget. Repeated while that lasts.
     BacklogFull,
-    /// About once a second, in every role. This also lets the backlog age between roles.
+    /// Reports the health of `dataDir`, about once a second and in every role. The steady inputs
+    /// also let the peer measure for how long the log's disk has lagged.
     DataDir(DataDirHealth),
     /// In any role: asks the leader to hand over, to this server or to any. The result is
     /// [`Output::HandOverRefused`] with this ticket, or a new epoch. Nothing happens if `to` leads
@@ -212,11 +222,11 @@ pub enum Input {
     Stopping,
     /// The response to [`Output::PausePrep`]: the last zxid that prep has assigned.
     PrepPaused(Zxid),
-    /// Another member has this identity, and either was just recovered or outnumbers this server
-    /// together with others. No client has changed a znode here up to this zxid. If the log has no
-    /// more, this server gives up its ensemble.
+    /// Lets this server give up an unused ensemble for the one with this identity. A member of
+    /// that ensemble was just recovered, or outnumbers this server together with others. No client
+    /// has changed a znode here up to this zxid. If the log has no more, this server yields.
     Recovered(Identity, Zxid),
-    /// Periodically, in every role. A leader starts a comparison of the members' trees.
+    /// Lets a leader start a comparison of the members' trees. Sent periodically, in every role.
     /// `may_repair`: this server may replace a tree that proves wrong.
     CompareTrees { may_repair: bool },
     /// The response to [`Output::MeasureTree`]: the tree's digest.
@@ -257,6 +267,7 @@ pub enum Output {
     /// Connect to that server's quorum port, retrying for as long as [`PeerConfig::connect_limit`]
     /// allows. A new `Dial` replaces the current one, and [`Output::Became`] cancels it.
     Dial(ServerId),
+    /// Send this packet on a link of the quorum port.
     Send(LinkId, QuorumPacket),
     /// Read (after, up_to] from the local log, as far as it is durable, and send it. On failure,
     /// close the link and pass in [`Input::Down`].
@@ -320,7 +331,8 @@ pub enum Output {
     /// Respond with [`Input::PrepPaused`].
     PausePrep,
     ResumePrep,
-    /// The ticket may be that of a request at another member.
+    /// A requested hand-over will not take place. The ticket may be that of a request at another
+    /// member.
     HandOverRefused {
         why: Refusal,
         ticket: i64,
@@ -354,6 +366,7 @@ pub enum HistoryForm {
     Inform,
 }
 
+/// A change of the disk. Writes are performed and completed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Write {
     AcceptedEpoch(Epoch),

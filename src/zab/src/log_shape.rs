@@ -19,6 +19,7 @@ impl Run {
     }
 }
 
+/// Which zxids a log has.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogShape {
     /// The zxid of the state that the log continues.

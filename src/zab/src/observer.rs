@@ -24,6 +24,9 @@ impl Observer {
         self.epoch
     }
 
+    /// Handles a packet from the leader or the observer master. INFORM brings a committed
+    /// transaction, which is logged and applied. INFORMANDACTIVATE also activates a configuration,
+    /// and may end the role.
     pub(super) fn on_packet(
         &self,
         leader: ServerId,

@@ -10,6 +10,8 @@
 //!   so observers miss nothing.
 //! - NEWLEADER carries the committed configuration, not a proposed one.
 //! - There is no packet queue: transactions that are no longer in memory are read from the log.
+//!
+//! An observer is live once it has been sent UPTODATE.
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use base::time::PeerTime;
@@ -39,13 +41,15 @@ pub(super) struct ObserverMaster {
     activated: Option<(Zxid, ServerId)>,
     /// When to check the observers next. Checks run twice per tick.
     next_pass: PeerTime,
-    /// `None` until an observer is live, and if this server has no lease to pass on.
+    /// When the next heartbeat is due. `None` until an observer is live, and if this server has no
+    /// lease to pass on.
     next_heartbeat: Option<PeerTime>,
+    /// The last of the negative ids that were given to observers without an id.
     last_anonymous_id: i64,
 }
 
 impl ObserverMaster {
-    /// Called when the follower starts serving.
+    /// Creates an observer master without observers. Called when the follower starts serving.
     pub(super) fn new(epoch: Epoch, ctx: &RoleCtx<'_>) -> ObserverMaster {
         let last = ctx.disk.log().last();
         ObserverMaster {
@@ -109,6 +113,7 @@ impl ObserverMaster {
         }
     }
 
+    /// Sends all live observers what was committed since the last call.
     fn inform_live_observers(&mut self, ctx: &mut RoleCtx<'_>) {
         let up_to = ctx.disk.committed();
         if up_to > self.forwarded {
@@ -120,9 +125,9 @@ impl ObserverMaster {
         }
     }
 
-    /// The leader responded to an observer's sync. The response is forwarded after everything
-    /// committed so far and before any later commit: the observer may have pipelined more requests
-    /// after the sync, and expects responses in order.
+    /// Passes on the leader's response to an observer's sync. The response follows everything
+    /// committed so far and precedes any later commit: the observer may have pipelined more
+    /// requests after the sync, and expects responses in order.
     pub(super) fn respond_to_sync(&self, link: LinkId, ctx: &mut RoleCtx<'_>) {
         if self.links.contains_key(&link) {
             ctx.send(link, bare_packet(PacketKind::SYNC, Zxid::ZERO));
@@ -153,6 +158,9 @@ impl ObserverMaster {
         }
     }
 
+    /// Handles an observer's packet according to how far that observer has joined. A live
+    /// observer's requests, sessions and pings go to the driver. A packet that does not fit closes
+    /// the link.
     pub(super) fn on_packet(&mut self, link: LinkId, packet: QuorumPacket, ctx: &mut RoleCtx<'_>) {
         let Some(observer) = self.links.get_mut(&link) else {
             return;
@@ -188,7 +196,8 @@ impl ObserverMaster {
         }
     }
 
-    /// Sends all committed transactions that the observer lacks, then NEWLEADER.
+    /// Handles ACKEPOCH: chooses DIFF, TRUNC or SNAP, and starts to send the committed transactions
+    /// that the observer lacks.
     fn on_ack_epoch(
         &mut self,
         link: LinkId,
@@ -211,6 +220,8 @@ impl ObserverMaster {
         self.open_sync(link, plan, end, ctx)
     }
 
+    /// Handles the ACK of NEWLEADER: sends UPTODATE, and then what was committed after `position`.
+    /// The observer gets heartbeats only if this follower gets leases from its own leader.
     fn on_new_leader_ack(
         &mut self,
         link: LinkId,
@@ -243,6 +254,8 @@ impl ObserverMaster {
         Ok(())
     }
 
+    /// Sends a heartbeat if one is due. Twice in each tick, also disconnects silent observers,
+    /// resolves conflicts of ids, and pings.
     pub(super) fn tick(&mut self, ctx: &mut RoleCtx<'_>) {
         self.send_heartbeat_if_due(ctx);
 
@@ -301,6 +314,8 @@ impl LearnerMaster for ObserverMaster {
         self.links.remove(&link);
     }
 
+    /// Identifies a new observer, rejects one that is foreign or incompatible, and responds with
+    /// LEADERINFO for the follower's epoch.
     fn on_greeting(
         &mut self,
         link: LinkId,
@@ -333,6 +348,8 @@ impl LearnerMaster for ObserverMaster {
         Ok(())
     }
 
+    /// Sends the forwarded transactions after `after`, first from the log and then from memory, and
+    /// then NEWLEADER.
     fn complete_sync(&mut self, link: LinkId, after: Zxid, ctx: &mut RoleCtx<'_>) {
         let Some(observer) = self.links.get_mut(&link) else {
             return;

@@ -94,6 +94,7 @@ fn reached_by_most<T: Ord + Copy>(values: impl Iterator<Item = T>) -> Option<T> 
 }
 
 impl Group {
+    /// The highest value that voters with more than half of the group's weight have reached.
     fn highest_reached<T: Ord + Copy>(&self, reached: impl Fn(ServerId) -> T) -> Option<T> {
         let weighed = self.voters.iter();
         let mut weighed: Vec<(T, i64)> = weighed
@@ -110,6 +111,8 @@ impl Group {
     }
 }
 
+/// The groups of a hierarchical configuration, without those whose weights are all 0.
+///
 /// A negative weight counts as 0, but its group still counts, as in Java. So every quorum here
 /// contains a Java quorum.
 fn groups(membership: &Membership) -> Vec<Group> {

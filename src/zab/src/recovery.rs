@@ -79,8 +79,10 @@ fn without_history(ensemble: Identity) -> MemberRecord {
     }
 }
 
-/// Handles [`Input::Recovered`](crate::Input::Recovered). A member without an identity has nothing
-/// to give up.
+/// Gives up this member's ensemble for the recovered one, if the log ends at or before `unused_at`,
+/// so that no client has changed a znode. The member then counts as lost, in memory only, and ends
+/// its role. Handles [`Input::Recovered`](crate::Input::Recovered). A member without an identity
+/// has nothing to give up.
 pub(super) fn yield_to(recovered: Identity, unused_at: Zxid, disk: &mut Disk) -> Result<(), End> {
     let own = disk.record();
     let is_other = own.identity.is_some_and(|own| own.id != recovered.id);

@@ -1,6 +1,8 @@
 //! What all roles share: their context, and the reasons why they end.
 //!
 //! Only `peer` ends a role.
+//!
+//! An [`End`] travels up to `peer` as the error of a `Result`.
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use base::time::PeerTime;
@@ -40,6 +42,7 @@ impl RoleCtx<'_> {
         self.out.push(Output::Leases(input));
     }
 
+    /// Sends one committed transaction in the given form.
     pub(super) fn send_committed(&mut self, link: LinkId, txn: &Txn, form: HistoryForm) {
         match form {
             HistoryForm::Inform => self.send(link, with_txn(PacketKind::INFORM, txn)),
@@ -50,11 +53,12 @@ impl RoleCtx<'_> {
         }
     }
 
-    /// How to synchronise a learner whose log ends at `learner` up to `end`.
+    /// Chooses DIFF, TRUNC or SNAP for a learner whose log ends at `learner`, and that needs the
+    /// history up to `end`.
     ///
-    /// A snapshot would cost a Ferrokeeper learner its clients, so that learner drops its tail and
-    /// gets the rest from the log. A learner that has applied a part of the tail refuses, and asks
-    /// for a snapshot.
+    /// A snapshot would cost a Ferrokeeper learner its clients. So if that learner has an
+    /// uncommitted tail, the plan is to truncate the tail and to send the rest from the log. A
+    /// learner that has applied a part of the tail refuses, and asks for a snapshot.
     pub(super) fn plan_sync(&self, link: &LearnerLink, learner: Zxid, end: Zxid) -> SyncPlan {
         if link.shares_identity(self.disk)
             && let Some(to) = fork_point(learner, self.disk.log(), end)
@@ -66,6 +70,7 @@ impl RoleCtx<'_> {
         self.plan_for_any_learner(learner, end)
     }
 
+    /// Like [`Self::plan_sync`], but with only the plans that are safe for a Java learner.
     fn plan_for_any_learner(&self, learner: Zxid, end: Zxid) -> SyncPlan {
         let needs_snapshot = self.disk.is_from_backup(learner) || self.disk.is_far_behind(learner);
         if self.config.always_snapshot || needs_snapshot {
@@ -140,6 +145,7 @@ impl<E: Into<Cause>> From<E> for End {
 }
 
 impl End {
+    /// Converts the end for the driver. `has_timed_out` says that other members fell silent.
     pub(super) fn summary(&self, has_timed_out: bool) -> RoleEnd {
         match self {
             End::Look(why) | End::LookLater(why) => RoleEnd::Failure(why.to_string()),
@@ -194,7 +200,9 @@ pub(super) fn membership(text: &[u8]) -> Option<Membership> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// Handles a packet that carries no transaction, on a serving learner.
+/// Handles a packet from the leader that carries no transaction, on a serving learner. Pings and
+/// session packets go to the driver. A SYNC goes there once the commits that precede the SYNC are
+/// applied. Unknown kinds are ignored.
 pub(super) fn handle_control_packet(
     link: LinkId,
     packet: QuorumPacket,
@@ -206,7 +214,7 @@ pub(super) fn handle_control_packet(
             ctx.out.push(Output::Forwarded(link, packet))
         }
         PacketKind::SYNC => {
-            // The zxid is 0, except for a partner.
+            // The zxid is 0, except for a follower that takes early commits.
             let after = ctx.disk.committed().max(packet.zxid);
             ctx.disk
                 .emit_after(after, Output::Forwarded(link, packet), ctx.out);

@@ -38,6 +38,8 @@ impl SyncPlan {
     }
 }
 
+/// Chooses the plan for a learner whose log ends at `learner`.
+///
 /// Only the part of `log` up to `end` counts. Later entries are sent as proposals. A learner that
 /// lacks more than `history_max` transactions gets a snapshot.
 pub(crate) fn plan_sync(learner: Zxid, log: &LogShape, end: Zxid, history_max: u64) -> SyncPlan {
@@ -64,6 +66,8 @@ pub fn fork_point(learner: Zxid, log: &LogShape, end: Zxid) -> Option<Zxid> {
     (log.base() < floor && has_tail).then_some(floor)
 }
 
+/// Chooses the plan by where the learner's last zxid lies in the log: DIFF from an entry or from
+/// the start of an epoch, TRUNC for a tail beyond `end` in the same epoch, and otherwise SNAP.
 fn plan_by_position(learner: Zxid, log: &LogShape, end: Zxid) -> SyncPlan {
     if learner < log.base() {
         return SyncPlan::Snap;

@@ -8,6 +8,7 @@ use proto::quorum::{PacketKind, QuorumPacket, Touch};
 
 use crate::{Output, Peer};
 
+/// A lease machine with a session table in memory.
 #[derive(Debug, Default)]
 pub struct PlainLeases {
     pub machine: Leases,
@@ -19,7 +20,8 @@ impl PlainLeases {
         Some(PeerTime::from_millis(self.machine.contact()?.as_millis()))
     }
 
-    /// Returns the packets to send. `None` if the peer's output is not for the machine.
+    /// Steps the machine with one of the peer's outputs, and returns the packets to send. `None` if
+    /// that output is not for the machine.
     pub fn execute(
         &mut self,
         now: PeerTime,

@@ -18,7 +18,8 @@ pub struct Vote {
 }
 
 impl Vote {
-    /// The more recent history wins. Ties go to the larger server id.
+    /// Whether this vote beats the other. The more recent history wins, and ties go to the larger
+    /// server id.
     pub fn is_better_than(&self, other: &Vote) -> bool {
         let key = |vote: &Vote| (vote.peer_epoch, vote.zxid, vote.leader);
         key(self) > key(other)
@@ -31,7 +32,8 @@ pub fn history(current_epoch: Epoch, last: Zxid) -> Zxid {
     last.max(Zxid::new(current_epoch, 0))
 }
 
-/// The position that a leader records for a voter. Only committed transactions count, because
+/// The position that a leader records for a voter: the last committed zxid that the voter has
+/// acknowledged, and at least the start of the epoch. Only committed transactions count, because
 /// others may be truncated.
 pub fn position(epoch: Epoch, acked: Zxid, committed: Zxid) -> Zxid {
     history(epoch, acked.min(committed))
@@ -46,8 +48,12 @@ pub fn is_stale(history: Zxid, position: Option<&Zxid>, history_of_informant: Zx
     position.is_some_and(|position| history < history_of_informant.min(*position))
 }
 
-/// Orders the histories in an election with lost voters. `end` is a voter's [`history`], but for a
-/// copy the end of its log, because the copy's epoch file may be newer than its log.
+/// A key that orders the histories in an election with voters that have lost data. The greatest
+/// wins.
+///
+/// A copy is what such a voter has left: an old state of this ensemble's files. `end` is a voter's
+/// [`history`], but for a copy the end of the log, because the copy's epoch file may be newer than
+/// the log. A copy loses a tie.
 pub fn rank(end: Zxid, is_copy: bool, server: ServerId) -> impl Ord {
     (end, !is_copy, server)
 }

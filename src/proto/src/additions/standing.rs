@@ -170,8 +170,8 @@ impl MemberStanding {
     }
 
     /// The member learns that it may lack what it has acknowledged. It is empty or of unknown age,
-    /// and an informant says that it has had data. Or it takes a snapshot that ends before its log, or
-    /// starts without an epoch under `db.autocreate=false`.
+    /// and an informant says that it has had data. Or it takes a snapshot that ends before its log,
+    /// or starts without an epoch under `db.autocreate=false`.
     #[must_use]
     pub fn lost(self) -> Self {
         Self::Lost(match self {

@@ -357,7 +357,8 @@ mod tests {
             let mut wire = BytesMut::new();
             packet.with_trailer(&summary).encode(&mut wire);
             let packet = QuorumPacket::decode(&mut wire, 1024).unwrap().unwrap();
-            assert_eq!((packet.trailer(), packet.data), (Some(summary), None));
+            assert_eq!(packet.trailer::<MemberSummary>(), Some(summary));
+            assert_eq!(packet.data, None);
         }
         let mut other = encoded(&plain);
         other.extend_from_slice(b"\xff something else");

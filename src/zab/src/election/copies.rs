@@ -1,10 +1,14 @@
-//! Lets a lost voter lead from its **copy**: files of this ensemble that are stale or set back.
+//! Lets a lost voter lead from its **copy**: files that hold an old state of this ensemble's
+//! history, as after a restore.
 //!
 //! A copy is a candidate, but has no vote. The best copy leads if an intact quorum defers to it, or
 //! if all other voters rank below it. Nobody votes for a lost voter, so that voter compares the
-//! histories itself, and invites the others. They **defer** to the copy meanwhile: their
-//! notifications name no candidate, so that a voter that starts later finds no quorum for an older
-//! history. Java has no counterpart.
+//! histories itself, and invites the others. They defer to the copy meanwhile: their notifications
+//! name no candidate, so that a voter that starts later finds no quorum for an older history. Java
+//! has no counterpart.
+//!
+//! A voter is lost if it may lack writes that it has acknowledged, as after its volume was wiped.
+//! Otherwise the voter is intact.
 //!
 //! Example: `transcripts/newest-copy.md`.
 
@@ -20,12 +24,14 @@ use crate::vote::{self, Vote};
 /// A voter's wait for the invitation from a copy.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Deferral {
+    /// No invitation is expected.
     None,
     /// The intact voters are no quorum, so the wait costs nothing.
     Unlimited,
     /// They are a quorum. The copy's member may have stopped, or may run a release that sends no
     /// invitation.
     Until(PeerTime),
+    /// The limited wait is over.
     Expired,
 }
 
@@ -36,7 +42,9 @@ impl Deferral {
 }
 
 impl Election {
-    /// Returns the winning vote if this server has a copy that may lead.
+    /// Returns the winner if this server has a copy that may lead: the copy is the best history
+    /// that this server hears of, and either an intact quorum defers to the copy, or all voters are
+    /// present.
     pub(super) fn lead_from_copy(&self, round: &Round, ctx: &ElectionCtx<'_>) -> Option<Winner> {
         let id = self.settings.id;
         let copy_end = ctx.own.as_ref()?.copy_end?;
@@ -84,7 +92,8 @@ impl Election {
         })
     }
 
-    /// Starts or stops deferring to a copy.
+    /// Starts or stops waiting for the invitation from a copy, and broadcasts the changed ballot.
+    /// The wait is limited once the intact voters could elect a leader by themselves.
     pub(super) fn defer_to_copy(&self, round: &mut Round, ctx: &mut ElectionCtx<'_>) {
         let votes = |voter| voter == self.settings.id || round.others.is_intact(voter);
         let before = round.deferral;

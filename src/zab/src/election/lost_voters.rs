@@ -11,6 +11,9 @@
 //!
 //! The best history may be a lost voter's own: see `copies`.
 //!
+//! A voter that has not lost data is intact. A copy is an old state of this ensemble's files, which
+//! a lost voter may still have.
+//!
 //! Examples: `transcripts/lost-volume.md`, `transcripts/lost-majority.md`,
 //! `transcripts/recovery.md`.
 
@@ -26,7 +29,7 @@ use super::{Election, ElectionCtx, Phase, Round, Winner, looking, supporters};
 
 use crate::ballot::{Ballot, ElectionMessage};
 
-/// The voters that must support a new leader.
+/// Which voters must support a new leader, in the election and in discovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum QuorumRule {
     /// A quorum of voters that have their data. A leader from a copy is not one of them.
@@ -118,7 +121,7 @@ impl Election {
             .any(|quorum| quorum.met(is_lost))
     }
 
-    /// How the last election was decided.
+    /// The rule by which the current leader was elected.
     pub(crate) fn quorum_rule(&self) -> QuorumRule {
         self.decision()
             .map_or(QuorumRule::IntactVoters, |decision| decision.quorum_rule)
@@ -132,8 +135,8 @@ impl Election {
         }
     }
 
-    /// Voters that have lost data cannot see the end of an election coming, and would ask only
-    /// after their backoff.
+    /// Tells all voters the result, if the election has involved lost voters. Those cannot see the
+    /// end of an election coming, and would ask only after their backoff.
     pub(crate) fn announce_to_lost_voters(&self, ctx: &mut ElectionCtx<'_>) {
         if self
             .decision()
@@ -143,8 +146,8 @@ impl Election {
         }
     }
 
-    /// Notes what a voter reports about its data. Returns whether that changes the voter's
-    /// [`VoterData`].
+    /// Keeps the notification of a LOOKING voter, with a judgement of the voter's data, or forgets
+    /// a voter that is no longer LOOKING. Returns whether that changes the voter's [`VoterData`].
     pub(super) fn update_looking_voter(
         &self,
         round: &mut Round,
@@ -183,9 +186,12 @@ impl Election {
         message.ballot.is_lost() || (is_empty && had_data)
     }
 
-    /// A voter that has lost data takes no part in the rounds, but has to be known to be present.
-    /// One with a copy also has to hear from all others. Responding once for each round cannot
-    /// start an endless exchange.
+    /// Returns true if this server has to respond to a LOOKING voter only to show that it is
+    /// present, and notes that response.
+    ///
+    /// A lost voter takes no part in the rounds, so an intact sender would not hear from a lost
+    /// server. And a sender with a copy has to hear from all others before it may lead. There is
+    /// one such response for each of the sender's rounds, so the exchange ends.
     pub(super) fn claim_presence_reply(
         &self,
         round: &mut Round,
@@ -242,13 +248,17 @@ impl Election {
             return rank(from, theirs) > rank(self.settings.id, own);
         }
 
-        // Interim stores are empty.
+        // A member with damaged files runs on empty stores, but its record still has its position.
         let reached = theirs.record.reached.get(&from).copied();
         theirs.record.standing.is_of_unknown_age()
             || (theirs.is_empty && reached > Some(history_end(own)))
     }
 
     /// The rule by which the proposal has enough support, if any.
+    ///
+    /// Normally that is a quorum of agreeing voters. Lost voters count as present only for this
+    /// server's own candidacy: any quorum is enough after `ensemble recover`, and otherwise all
+    /// voters are needed.
     pub(super) fn winning_rule(&self, round: &Round, ctx: &ElectionCtx<'_>) -> Option<QuorumRule> {
         let vote = round.proposal?;
         let proposal = looking(vote);

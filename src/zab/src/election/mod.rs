@@ -7,13 +7,24 @@
 //! the oracle for two-server ensembles.
 //!
 //! ```text
-//!            look                 enough equal votes              silence
-//! Waiting -----------> Asking ------------------------> Settling ---------> Settled
-//!    ^                   ^  |  <------------------------    |                 |
-//!    |                   |  |       a better vote                             |
-//!    |                   |  +-- enough servers have this leader ----------->  |
-//!    +-- pause ----------+------------------- look -------------------------- +
+//!          look_for_leader              a quorum agrees                no better vote
+//! Waiting -----------------> Looking --------------------> Looking ------------------> Settled
+//!    ^                      (Resend) <-------------------- (Settle)                     ^   |
+//!    |                          |         a better vote                                 |   |
+//!    |                          +-- a quorum has a leader, or a leader invites ---------+   |
+//!    +------------------------------------- pause ------------------------------------------+
 //! ```
+//!
+//! The submodules add rules that Java lacks:
+//!
+//! - `lost_voters`: a lost voter may lack writes that it has acknowledged, so its vote does not
+//!   count. A leader that needs lost voters anyway invites the others: its notifications ask them
+//!   to follow without a quorum of votes.
+//! - `copies`: a lost voter's files may be an old copy of the ensemble's history, and still be the
+//!   best history. The others then defer: they name no candidate, and wait for that voter's
+//!   invitation.
+//! - `newcomers`: empty voters start no new ensemble while another voter shows data.
+//! - `yielding`: a server that has failed to lead is no candidate for a while.
 //!
 //! Example: `transcripts/election.md`.
 
@@ -42,13 +53,14 @@ use crate::quorum::Quorum;
 use crate::vote::{ReceivedVote, Vote};
 use crate::{Output, Status};
 
-/// No voter tells an observer that an election has ended. So an observer that has lost its leader
-/// asks this often without backoff, which lasts about as long as its clients are held.
+/// How often an observer that has lost its leader asks without backoff, because no voter tells an
+/// observer that an election has ended. That lasts about as long as the observer's clients are
+/// held.
 const OBSERVER_QUICK_RESENDS: u32 = 25;
 /// Limits the backoff of a server that abstains or defers, or of a newcomer that waits, because the
 /// responses tell whether the reason still exists.
 const ABSTAINING_RESEND_MAX: Duration = Duration::from_secs(1);
-/// For how long such a response counts.
+/// For how long one such response keeps a server abstaining or waiting.
 pub(crate) const ABSTENTION_TIMEOUT: Duration = ABSTAINING_RESEND_MAX.saturating_mul(5);
 
 #[derive(Clone, Copy, Debug)]
@@ -118,16 +130,18 @@ impl Candidacy {
     }
 }
 
+/// What the caller has to act on after a notification or a timeout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The election is over.
     Decided(Status),
     /// Another server has a newer configuration, and reconfiguration is enabled. The notification
-    /// had no other effect. Call [`Election::set_configs`], then [`Election::look_for_leader`] if the members
-    /// changed, and pass the notification in again.
+    /// had no other effect. Call [`Election::set_configs`], then [`Election::look_for_leader`] if
+    /// the members changed, and pass the notification in again.
     NewerConfig(Membership),
 }
 
+/// One server's part in all elections of its process.
 #[derive(Debug)]
 pub struct Election {
     settings: ElectionSettings,
@@ -137,8 +151,8 @@ pub struct Election {
     /// The round number (logical clock). Incremented for each election, and raised to match other
     /// servers' rounds. Not persisted.
     clock: i64,
-    /// The vote that won this server's last election. [`Election::on_serving`] updates the epoch. The
-    /// vote outlives the [`Decision`], because non-voters are answered with it in every phase.
+    /// The vote that won this server's last election. [`Election::on_serving`] updates the epoch.
+    /// The vote outlives the [`Decision`], because non-voters are answered with it in every phase.
     vote: Option<Vote>,
     /// For how long this server is no candidate in its next election.
     yield_for: Option<Duration>,
@@ -230,6 +244,7 @@ impl ElectionMemberships {
         voters
     }
 
+    /// Whether the servers for which `agrees` holds are a quorum of both configurations.
     fn is_quorum(&self, agrees: impl Fn(ServerId) -> bool) -> bool {
         self.quorums.iter().all(|quorum| quorum.met(&agrees))
     }
@@ -244,7 +259,8 @@ impl ElectionMemberships {
         can_win(vote) && rival.is_none_or(|rival| vote.is_better_than(&rival))
     }
 
-    /// An unlisted server is a non-voting participant.
+    /// Whether a server is a participant or an observer. An unlisted server is a non-voting
+    /// participant.
     fn role(&self, id: ServerId) -> Role {
         let listed = self.committed.servers.get(&id);
         listed.map_or(Role::Participant, |server| server.role)
@@ -266,10 +282,13 @@ struct Round {
     /// The leader that this server lost before this election. The election does not wait for its
     /// vote.
     former_leader: Option<ServerId>,
+    /// What the other LOOKING voters have said about their data.
     others: LookingVoters,
+    /// Whether this server waits for a lost voter to lead from a copy.
     deferral: Deferral,
     /// If this server is a newcomer: the voters that have shown data, and until when that counts.
     voters_with_data: BTreeMap<ServerId, PeerTime>,
+    /// Present if this server is no candidate, because it has failed to lead.
     yielding: Option<Yielding>,
     /// The proposal is resent at this interval.
     resend_interval: Duration,
@@ -286,9 +305,9 @@ impl Round {
         self.proposal.map_or(self.initial, Ballot::For)
     }
 
-    /// A voter's first notification ends the backoff. After an outage the others may decide before
-    /// this server's proposal arrives, or respond while their epochs still differ, and they say no
-    /// more unless they are asked again.
+    /// Ends the backoff of resends at a voter's first notification. After an outage the others may
+    /// decide before this server's proposal arrives, or respond while their epochs still differ,
+    /// and they say no more unless they are asked again.
     fn end_backoff_if_new(&mut self, now: PeerTime, voter: ServerId, resend_min: Duration) {
         if self.heard.insert(voter) && self.resend_interval > resend_min {
             self.resend_interval = Duration::from_millis(resend_min.millis_u64().div_ceil(4));
@@ -308,6 +327,7 @@ impl Round {
     }
 }
 
+/// What happens at a round's deadline.
 #[derive(Clone, Copy, Debug)]
 enum Wake {
     /// Resend the proposal.
@@ -317,7 +337,7 @@ enum Wake {
 }
 
 impl Election {
-    /// The election is idle until [`Election::look_for_leader`].
+    /// Creates an election that is idle until [`Election::look_for_leader`].
     pub fn new(
         settings: ElectionSettings,
         candidacy: Candidacy,
@@ -367,7 +387,11 @@ impl Election {
         }
     }
 
-    /// Starts an election. `former_leader` is the leader that this server lost.
+    /// Starts an election in the next round, and sends this server's first ballot to all voters.
+    /// The ballot names this server, unless the server is no voter, yields or abstains.
+    ///
+    /// `former_leader` is the leader that this server has just lost. The election does not wait for
+    /// that server's vote.
     pub fn look_for_leader(
         &mut self,
         candidacy: Candidacy,
@@ -467,6 +491,7 @@ impl Election {
         self.vote.map_or(0, |vote| vote.round)
     }
 
+    /// When [`Election::on_time`] is due. `None` unless an election is running.
     pub fn deadline(&self) -> Option<PeerTime> {
         match &self.phase {
             Phase::Looking(round) => match round.wake {
@@ -480,7 +505,9 @@ impl Election {
         }
     }
 
-    /// To be called when [`Election::deadline`] is reached.
+    /// Handles the [`Election::deadline`]. If a quorum has agreed and no better vote has come, the
+    /// proposal wins. Otherwise the proposal is resent with backoff, and the waits that depend on
+    /// time are checked.
     pub fn on_time(&mut self, ctx: &mut ElectionCtx<'_>) -> Option<Outcome> {
         // A server that has yielded for long enough starts a new round, in which it may be a
         // candidate again.
@@ -526,6 +553,10 @@ impl Election {
     }
 
     /// Handles a notification from another server. Either server may be in any state.
+    ///
+    /// A server that has a leader only tells a LOOKING sender about that leader. A server that is
+    /// looking notes what the sender says about its data, responds if the sender is behind, and
+    /// then counts the vote. That may decide the election.
     pub fn on_notification(
         &mut self,
         from: ServerId,
@@ -560,6 +591,8 @@ impl Election {
                 election.note_voter_with_data(ctx.now, round, from, notification);
 
                 let has_changed = election.update_looking_voter(round, from, notification, ctx);
+                // The sender has turned out to be lost, so earlier votes by and for the sender are
+                // void.
                 if has_changed && round.others.is_lost(from) {
                     election.discard_votes(round, from, notification, ctx);
                 }
@@ -595,7 +628,8 @@ impl Election {
         }
     }
 
-    /// Runs `work` on the current round. If `work` returns a winner, the election is over.
+    /// Runs `work` on the current round, if an election is running. If `work` returns a winner,
+    /// records the [`Decision`], and returns this server's new role.
     fn with_round(
         &mut self,
         ctx: &mut ElectionCtx<'_>,
@@ -664,6 +698,8 @@ impl Election {
         }
     }
 
+    /// Sends this server's current ballot, without the candidate while this server defers to a
+    /// copy.
     fn send_proposal(&self, to: ServerId, round: &Round, ctx: &mut ElectionCtx<'_>) {
         let ballot = if round.deferral.is_waiting() {
             round.ballot().deferred()
@@ -673,6 +709,8 @@ impl Election {
         self.send_notification(to, ballot, self.clock, PeerState::Looking, ctx);
     }
 
+    /// Sends a ballot, with the committed configuration and the trailer. The trailer of a new
+    /// leader may invite the receiver.
     fn send_notification(
         &self,
         to: ServerId,
@@ -720,8 +758,11 @@ impl Election {
         }
     }
 
-    /// Handles a notification from a voter that is either LOOKING or has a leader. Returns the vote
-    /// of an existing leader if this server can join that leader at once. A proposal that has a
+    /// Handles the vote in a voter's notification, unless a rule excludes that vote. The vote of a
+    /// LOOKING sender is counted. The vote of a sender that has a leader is evidence for that
+    /// leader.
+    ///
+    /// Returns a winner if this server can join an existing leader at once. A proposal that has a
     /// quorum wins later, in [`Election::on_time`].
     fn handle_vote(
         &mut self,
@@ -803,12 +844,15 @@ impl Election {
         })
     }
 
+    /// Whether this server is an observer that no proposed configuration makes a voter.
     fn only_observes(&self) -> bool {
         let id = self.settings.id;
         self.configs.role(id) == Role::Observer && !self.configs.is_voter(id)
     }
 
-    /// Counts the vote of another LOOKING server.
+    /// Counts the vote of another LOOKING server. If the vote is better than the proposal, or from
+    /// a later round, this server updates the proposal and broadcasts that. A new round discards
+    /// the votes of the old one. A server that is lost or abstains counts nothing.
     fn count_vote(
         &mut self,
         round: &mut Round,
@@ -892,8 +936,9 @@ impl Election {
         }
     }
 
-    /// Handles a notification from a follower or leader. Returns the vote if this server can join
-    /// that ensemble.
+    /// Records the vote of a follower or leader. Returns that vote if a quorum now has the same
+    /// leader, so that this server can join. The quorum may consist of the votes of the current
+    /// round, or of the servers that report a leader in any round.
     fn join_if_established(
         &mut self,
         round: &mut Round,
@@ -956,6 +1001,8 @@ impl Election {
         self.configs.is_quorum(supporters(votes, heard))
     }
 
+    /// Starts the final wait for a better vote, if the proposal has enough support and no rule
+    /// holds this server back.
     fn settle_if_supported(&self, round: &mut Round, ctx: &ElectionCtx<'_>) {
         // A LOOKING voter responds to an observer with the winner of its previous election, who may
         // be dead or frozen. The observer still passes votes on: a proposed configuration that the
@@ -1003,6 +1050,7 @@ fn config_of(notification: &ElectionMessage) -> Option<Membership> {
     crate::role::membership(notification.config.as_ref()?)
 }
 
+/// A predicate for the servers whose vote names the same leader as `heard`.
 fn supporters(
     votes: &BTreeMap<ServerId, ReceivedVote>,
     heard: &ReceivedVote,

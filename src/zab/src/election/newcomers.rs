@@ -1,10 +1,11 @@
 //! Keeps empty voters from founding a second ensemble while a voter on their list shows data.
 //!
-//! That voter may not list the **newcomers**, so it neither knows them as lost, nor casts a vote
-//! that they could adopt. Abstaining would not do either, because a server that grows into an
-//! ensemble needs their votes. So a newcomer votes as usual, and only refuses a winner without a
-//! history. The response may be forged, or come from a reused address, so the refusal lasts only
-//! while responses arrive. Java has no counterpart.
+//! A **newcomer** is a voter that has neither a transaction nor an epoch, and is not known to have
+//! lost any. The voter with data may not list the newcomers, and so neither knows them as lost, nor
+//! casts a vote that they could adopt. Abstaining would not do either, because a server that grows
+//! into an ensemble needs their votes. So a newcomer votes as usual, and only refuses a winner
+//! without a history. The response may be forged, or come from a reused address, so the refusal
+//! lasts only while responses arrive. Java has no counterpart.
 //!
 //! Example: `transcripts/newcomers.md`.
 
@@ -33,7 +34,9 @@ impl Election {
         round.voters_with_data.keys().next().copied()
     }
 
-    /// A newcomer notes whether a voter's notification shows data.
+    /// Notes whether a voter's notification shows data, if this server is a newcomer. If so, the
+    /// wait for a better vote is cancelled unless the proposal has a history. Any other
+    /// notification ends the note about that voter.
     pub(super) fn note_voter_with_data(
         &self,
         now: PeerTime,

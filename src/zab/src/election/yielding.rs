@@ -14,16 +14,19 @@ use super::{Candidacy, Election};
 use crate::PeerConfig;
 use crate::vote::Vote;
 
-/// One failure is usually a voter that died or changed its vote.
+/// How many failures to lead have no consequence. One failure is usually a voter that died or
+/// changed its vote.
 const FAILURES_TOLERATED: u32 = 1;
-/// Enough for the others to elect a leader, also with the 200 ms that Java waits for a better vote.
+/// How long a leader yields after its followers fell silent. Enough for the others to elect a
+/// leader, also with the 200 ms that Java waits for a better vote.
 const AFTER_SILENCE: Duration = Duration::from_millis(500);
 
+/// The time for which a server is no candidate.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Yielding {
     length: Duration,
-    /// The time starts when another voter is LOOKING. Until then the others may still be dialling
-    /// this server.
+    /// When the server is a candidate again. The time starts when another voter is LOOKING. Until
+    /// then the others may still be dialling this server.
     pub(super) until: Option<PeerTime>,
 }
 
@@ -46,15 +49,15 @@ pub(super) fn accepts(own: Candidacy, vote: &Vote) -> bool {
 }
 
 impl Election {
-    /// This server has led, and its followers fell silent. They may still hear this server, and
-    /// would vote for it again.
+    /// Makes this server yield in the next election, after its followers fell silent. They may
+    /// still hear this server, and would vote for it again.
     pub(crate) fn yield_after_silence(&mut self) {
         self.yield_for = Some(AFTER_SILENCE);
     }
 
-    /// This server has won `failures` elections in a row without a quorum joining. The time of
-    /// yielding doubles with each failure, up to twice the time for which a voter may be stuck
-    /// dialling this server.
+    /// Makes this server yield in the next election, if it has won too many elections in a row
+    /// without a quorum joining. The time of yielding doubles with each failure, up to twice the
+    /// time for which a voter may be stuck dialling this server.
     pub(crate) fn yield_after_failures(&mut self, failures: u32, config: &PeerConfig) {
         let is_quorum_alone = self.configs.is_quorum(|id| id == config.id);
         if failures <= FAILURES_TOLERATED || is_quorum_alone {

@@ -5,8 +5,8 @@
 //! learner also gets a LEASE before UPTODATE and before each of these pings. Beside a Java leader
 //! or learner, all members keep `syncLimit`.
 //!
-//! **Suspicion** (`monitor`). A learner leaves a leader that is silent for the failure timeout.
-//! That deposes nobody: unless a quorum does the same, the learner finds the same leader again.
+//! A learner leaves a leader that is silent for the failure timeout (`monitor`). That deposes
+//! nobody: unless a quorum does the same, the learner finds the same leader again.
 
 mod monitor;
 
@@ -27,7 +27,8 @@ pub struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// No more than needed, because pings are most of what an idle leader does.
+    /// How many pings fit into the timeout. No more than needed, because pings are most of what an
+    /// idle leader does.
     const PINGS_PER_TIMEOUT: u32 = 4;
     /// Leases are renewed at this interval even if the timeout is long. An observer's contact is up
     /// to five intervals old, and the shortest lease is a second.
@@ -42,7 +43,7 @@ impl Heartbeat {
     }
 }
 
-/// The state that outlives roles.
+/// What this server remembers about silences from one role to the next.
 #[derive(Debug)]
 pub(crate) struct FailureDetector {
     /// Whether the leader that this server has followed last grants leases.
@@ -75,8 +76,9 @@ impl FailureDetector {
         }
     }
 
-    /// A learner starts to serve. If the epoch is the one that the learner left, the leader was
-    /// alive all the time.
+    /// Notes that a learner starts to serve under this leader. If the epoch is the one that the
+    /// learner left because of silence, the leader was alive all the time. That silence then counts
+    /// as a gap, which raises the timeout.
     pub(crate) fn on_serving(
         &mut self,
         leader: ServerId,

@@ -1,6 +1,6 @@
 //! The learner's end of the heartbeats: suspects a silent leader.
 //!
-//! **Silence counts only while this server listens.** The monitor checks once per interval, and the
+//! Silence counts only while this server listens. The monitor checks once per interval, and the
 //! time by which a check is late does not count: the process was frozen or throttled. Nor does time
 //! count while input is unread.
 //!
@@ -27,7 +27,8 @@ pub(crate) struct Monitor {
     silent_since: PeerTime,
     /// Another voter was LOOKING during this silence.
     is_silence_shared: bool,
-    /// From the last lease. In a mixed ensemble only `syncLimit` detects silence.
+    /// The last lease said that the ensemble has a member without leases, such as a Java server.
+    /// Then only `syncLimit` detects silence.
     is_mixed: bool,
     check_at: PeerTime,
     /// When this server last sent a ping response, solicited or not.
@@ -37,7 +38,8 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
-    /// The leader's settings may differ from this server's. Then the longer timeout applies.
+    /// Creates a monitor from the leader's first LEASE. The leader's settings may differ from this
+    /// server's. Then the longer timeout applies.
     pub(crate) fn new(own: Heartbeat, first: Lease, now: PeerTime) -> Monitor {
         let interval = millis(first.interval_ms.clamp(1, u32::MAX.into()));
         let timeout_min = Heartbeat::PINGS_PER_TIMEOUT * interval;
@@ -61,7 +63,8 @@ impl Monitor {
         self.check_at
     }
 
-    /// Bytes from the leader were read.
+    /// Ends the silence, because bytes from the leader were read. A silence of more than half the
+    /// timeout is remembered as a gap.
     pub(crate) fn on_bytes_read(&mut self, ctx: &mut RoleCtx<'_>) {
         let gap = ctx.now.min(self.check_at) - self.silent_since;
         if 2 * gap > self.timeout {
@@ -79,18 +82,19 @@ impl Monitor {
         self.is_silence_shared = true;
     }
 
-    /// This server responds to a ping. No check is needed unless the next ping is late.
+    /// Notes that this server responds to a ping. No check is needed unless the next ping is late.
     pub(crate) fn on_ping_response(&mut self, now: PeerTime) {
         self.reported_at = now;
         self.check_at = now + 2 * self.interval;
     }
 
+    /// Notes a ping that has overtaken the proposals up to `pinged`.
     pub(crate) fn on_ping_ahead(&mut self, pinged: Zxid, now: PeerTime) {
         self.announced.push_back((pinged, now));
     }
 
-    /// A learner that is `syncLimit` behind takes no lease, which bounds the age of what its
-    /// clients read.
+    /// Passes a lease on to the lease machine, unless this learner has lacked an announced proposal
+    /// for more than `syncLimit`. That bounds the age of what the learner's clients read.
     pub(crate) fn renew(&mut self, lease: Lease, ctx: &mut RoleCtx<'_>) {
         self.is_mixed = lease.is_mixed;
 
@@ -105,6 +109,9 @@ impl Monitor {
         }
     }
 
+    /// Checks the silence if a check is due. Ends the role if the leader has been silent for the
+    /// timeout. Otherwise reports the sessions unasked if pings are missing, and schedules the next
+    /// check.
     pub(crate) fn tick(
         &mut self,
         link: LinkId,

@@ -3,7 +3,8 @@
 //!
 //! If configured, the leader sends an **early commit** to a follower whose own fsync will complete
 //! the quorum. So the follower's tree can be ahead of the leader's, and whatever needs the newest
-//! tree uses `sync`, on the leader too. See `PROTOCOL.md`.
+//! tree uses `sync`, on the leader too. Such a follower is a **partner**: the follower has asked
+//! for early commits, and forms a quorum with the leader alone. See `PROTOCOL.md`.
 //!
 //! Example: `transcripts/truncated-ack.md`.
 
@@ -18,6 +19,9 @@ use crate::role::{End, RoleCtx, bare_packet, with_txn};
 use crate::{Output, Txn};
 
 impl Leader {
+    /// Sends new transactions to the live followers, and appends them to the leader's own log.
+    /// Transactions of another epoch are ignored, and so are all once there is a successor. Ends
+    /// the role if the epoch has run out of zxids.
     pub(crate) fn propose(&mut self, mut txns: Vec<Txn>, ctx: &mut RoleCtx<'_>) -> Result<(), End> {
         let is_of_mine = |txn: &Txn| txn.zxid.epoch() == self.epoch;
         if !self.may_commit() || !txns.first().is_some_and(is_of_mine) {
@@ -90,7 +94,9 @@ impl Leader {
         Ok(())
     }
 
-    /// The zxid up to which that follower's log is durable.
+    /// The zxid up to which that follower's log is durable. The value belongs to the follower's
+    /// current link, so an ACK from before a reconnection and a TRUNC does not count
+    /// (ZOOKEEPER-5143).
     pub(super) fn acked(&self, server: ServerId) -> Option<Zxid> {
         let mut links = self.links.values();
         links.find(|learner| learner.is_follower(server))?.acked()
@@ -120,9 +126,10 @@ impl Leader {
         self.phase == Phase::Serving && self.successor.is_none()
     }
 
-    /// The commit rule: the last zxid that a quorum has logged, up to the next reconfiguration. A
-    /// reconfiguration needs quorums of both the old and the new configuration, and so does
-    /// everything proposed while it is outstanding.
+    /// Returns how far the leader may commit: the last zxid that a quorum has logged, up to the
+    /// next reconfiguration. A reconfiguration needs quorums of both the old and the new
+    /// configuration, and so does everything proposed while the reconfiguration is outstanding.
+    /// Also ends that requirement once the old members have done their part.
     fn update_commit_point(&mut self, ctx: &RoleCtx<'_>) -> Option<Zxid> {
         let logged = ctx
             .configs
@@ -174,6 +181,7 @@ impl Leader {
         }
     }
 
+    /// Sends EARLYCOMMIT to one partner, unless that partner already knows as much.
     pub(super) fn commit_early_at(&mut self, link: LinkId, to: Zxid, ctx: &mut RoleCtx<'_>) {
         // A commit must not overtake a sync from before the follower became a partner.
         if to > self.committed_for(link) && !self.syncs.has_pending(link) {
@@ -190,6 +198,9 @@ impl Leader {
         early.map_or(committed, |early| committed.max(*early))
     }
 
+    /// Tells one live learner about each newly committed transaction up to `to`: by COMMIT to a
+    /// follower, and by INFORM to an observer. Responses to that learner's earlier syncs go in
+    /// between, in order.
     fn send_commits(&mut self, link: LinkId, to: Zxid, ctx: &mut RoleCtx<'_>) {
         let learner = &self.links[&link];
         // A partner commits by itself those early commits that it has acknowledged.
@@ -211,6 +222,8 @@ impl Leader {
         }
     }
 
+    /// Moves the leader's own commit point to `to`: has the transactions applied, responds to the
+    /// syncs that waited for them, and frees the proposals that the log has.
     pub(super) fn deliver_commits(&mut self, to: Zxid, ctx: &mut RoleCtx<'_>) {
         let from = self.proposals.committed();
         assert!(to > from, "the commit point moves from {from} to {to}");

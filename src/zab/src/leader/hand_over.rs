@@ -13,6 +13,9 @@
 //! A Java voter cannot be told of the successor. Beside one, the leader drains and then leaves the
 //! election to the others.
 //!
+//! Prep is the stage that turns clients' requests into transactions. A learner is live once it has
+//! been sent UPTODATE.
+//!
 //! Example: `transcripts/hand-over.md`.
 
 use std::collections::BTreeMap;
@@ -32,12 +35,14 @@ use crate::{Output, PeerConfig};
 
 /// How long the leader waits for a better candidate to accept, and for the last learners to leave.
 const STRAGGLER_WAIT: Duration = Duration::from_millis(100);
-/// A step includes fsyncs, which a short failure timeout does not allow for.
+/// The shortest time limit for a step. A step includes fsyncs, which a short failure timeout does
+/// not allow for.
 const LIMIT_MIN: Duration = Duration::from_secs(1);
 /// The leader hands over in the last 1/64 of the epoch's zxids: some minutes at full load, so
 /// attempts may fail.
 const COUNTER_RESERVE_DIVISOR: u32 = 64;
 
+/// A hand-over that is under way.
 #[derive(Debug)]
 pub(super) struct HandOver {
     requester: Option<Requester>,
@@ -131,6 +136,8 @@ impl Leader {
         self.serving().is_none() && !configs.met(is_connected)
     }
 
+    /// Begins a hand-over to this server, or to any, and tells the requester if that is refused. A
+    /// request for the leader itself needs no action.
     pub(crate) fn hand_over_on_request(
         &mut self,
         to: Option<ServerId>,
@@ -150,14 +157,17 @@ impl Leader {
         }
     }
 
-    /// Without a hand-over the role ends soon anyway, and an election follows.
+    /// Begins a hand-over to any follower, and ignores a refusal. Without a hand-over the role ends
+    /// soon anyway, and an election follows.
     pub(crate) fn hand_over_if_possible(&mut self, cause: Cause, ctx: &mut RoleCtx<'_>) {
         if self.begin_hand_over(None, None, ctx).is_ok() {
             tracing::info!("handing leadership over: {cause}");
         }
     }
 
-    /// For a server that can go on leading, but cannot take part in the next epoch.
+    /// Like [`Self::hand_over_if_possible`], but a successor is chosen only if the followers that
+    /// accept are a quorum. For a server that can go on leading, but cannot take part in the next
+    /// epoch.
     pub(crate) fn hand_over_to_quorum(&mut self, cause: Cause, ctx: &mut RoleCtx<'_>) {
         self.hand_over_if_possible(cause, ctx);
         if let Some(hand_over) = &mut self.hand_over {
@@ -165,7 +175,8 @@ impl Leader {
         }
     }
 
-    /// Without heartbeats the leader behaves like Java's, and steps down at the last zxid.
+    /// Begins a hand-over when the epoch is about to run out of zxids. Without heartbeats the
+    /// leader behaves like Java's, and steps down at the last zxid.
     pub(super) fn check_zxid_counter(&mut self, ctx: &mut RoleCtx<'_>) {
         let last = self.proposals.last();
         let end = ctx.config.counter_end;
@@ -176,6 +187,10 @@ impl Leader {
         }
     }
 
+    /// Offers the role to `to`, or to all suitable followers.
+    ///
+    /// Beside a Java voter no successor can be named. Then only an operator's request for any
+    /// successor is served, by draining the writes and leaving the election to the followers.
     fn begin_hand_over(
         &mut self,
         to: Option<ServerId>,
@@ -216,6 +231,7 @@ impl Leader {
         self.reconfig.is_some() || self.overlap.is_some() || self.successor.is_some()
     }
 
+    /// Checks that the server is a voter with weight, and a live follower.
     fn check_successor(&self, server: ServerId, ctx: &RoleCtx<'_>) -> Result<(), Refusal> {
         let quorum = ctx.configs.quorum();
         let follows = |learner: &LearnerLink| learner.is_follower(server) && learner.is_live();
@@ -230,6 +246,7 @@ impl Leader {
         }
     }
 
+    /// Sends the offer to `to`, or to every follower that could lead, and returns the first phase.
     /// The round trip shows that a candidate is alive, which ACKs cannot in an idle ensemble.
     fn offer(&self, to: Option<ServerId>, ctx: &mut RoleCtx<'_>) -> Result<Phase, Refusal> {
         let mut candidates = BTreeMap::new();
@@ -262,6 +279,7 @@ impl Leader {
         }
     }
 
+    /// Notes the last zxid that prep has assigned. The drain waits for that transaction.
     pub(crate) fn on_prep_paused(&mut self, last: Zxid) {
         if let Some(hand_over) = &mut self.hand_over
             && let Phase::Draining { prepared, .. } = &mut hand_over.phase
@@ -342,8 +360,8 @@ impl Leader {
         Ok(())
     }
 
-    /// Prefers the highest id, as an election does. After a short wait, any candidate that is ready
-    /// will do.
+    /// The candidate with the highest id, as in an election, if that one has accepted and has
+    /// logged `zxid`. After a short wait, the highest candidate that is ready will do.
     fn choose(
         &self,
         zxid: Zxid,
@@ -381,6 +399,9 @@ impl Leader {
         Ok(is_logged && is_proposed && has_responded)
     }
 
+    /// Names the successor to all live Ferrokeeper learners, disconnects the other learners, and
+    /// stops committing.
+    ///
     /// The learners close their links when they have read the packet. Closing the links here could
     /// discard the packet.
     fn announce(&mut self, successor: ServerId, ctx: &mut RoleCtx<'_>) -> Phase {
@@ -403,6 +424,7 @@ fn offer_number(since: PeerTime) -> i64 {
     since.as_millis()
 }
 
+/// Pauses prep, and returns the phase that waits for the writes in flight.
 fn drain(successor: Option<ServerId>, ctx: &mut RoleCtx<'_>) -> Phase {
     ctx.out.push(Output::PausePrep);
     Phase::Draining {

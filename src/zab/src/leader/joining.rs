@@ -1,6 +1,10 @@
 //! Takes a learner from FOLLOWERINFO or OBSERVERINFO to UPTODATE: identifies it, agrees on the
 //! epoch, and sends the missing transactions. Corresponds to Java's `LearnerHandler.run` up to
 //! UPTODATE, and `syncFollower`.
+//!
+//! A promise is an ACKEPOCH: the learner will follow no older epoch. A copy is an old state of this
+//! ensemble's files, as after a restore. A function that returns a `CloseReason` has the learner
+//! disconnected.
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use base::time::PeerTime;
@@ -41,6 +45,9 @@ impl LearnerMaster for Leader {
         self.syncs.forget(link);
     }
 
+    /// Identifies a new learner, and rejects one that is foreign or incompatible. While the epoch
+    /// is still open, the learner's accepted epoch raises the new one. Once the new epoch is
+    /// durable, the learner gets LEADERINFO at once.
     fn on_greeting(
         &mut self,
         link: LinkId,
@@ -95,6 +102,8 @@ impl LearnerMaster for Leader {
         Ok(())
     }
 
+    /// Sends the committed transactions after `after`, first from the log and then from memory, and
+    /// then NEWLEADER with the configuration.
     fn complete_sync(&mut self, link: LinkId, after: Zxid, ctx: &mut RoleCtx<'_>) {
         let readable = self.last_readable(ctx);
         let end = self.committed_for(link);
@@ -174,6 +183,9 @@ impl Leader {
         }
     }
 
+    /// Handles a learner's ACKEPOCH. While the leader collects promises, this one counts towards
+    /// the epoch if that is safe, and a learner with a more recent history is disconnected. Once a
+    /// quorum has promised, the learner's synchronisation starts at once.
     pub(super) fn on_ack_epoch(
         &mut self,
         link: LinkId,
@@ -198,6 +210,7 @@ impl Leader {
         // Counting that promise could give the epoch two leaders (P1).
         let is_first_promise = current != ALREADY_ACCEPTED;
         if self.phase == Phase::CollectingPromises && is_first_promise {
+            // A learner that requests a snapshot reports no zxid.
             let reports_history = zxid != Zxid::NONE;
             // The current epoch of a voter that has lost data stands for no history.
             let is_excused = !reports_history && self.quorum_rule != QuorumRule::IntactVoters;
@@ -248,7 +261,8 @@ impl Leader {
         may_continue.then_some(own)
     }
 
-    /// A Ferrokeeper learner stores the identity before it acknowledges NEWLEADER.
+    /// Confirms the ensemble's identity once a quorum has stored that identity. A Ferrokeeper
+    /// learner does so before acknowledging NEWLEADER.
     pub(super) fn confirm_identity(&self, ctx: &mut RoleCtx<'_>) {
         let has_stored = |id: ServerId| {
             let learner = of_server(&self.links, id).map(|(_, learner)| learner);
@@ -259,7 +273,8 @@ impl Leader {
         }
     }
 
-    /// Notes how far each voter's disk has the committed history. The next ping tells the learners.
+    /// Records each voter's position: how far that voter's disk has the committed history. The next
+    /// ping tells the learners. A voter that returns with less than its position has lost data.
     pub(super) fn note_positions(&self, ctx: &mut RoleCtx<'_>) {
         let Some(epoch) = self.serving() else { return };
 
@@ -283,8 +298,9 @@ impl Leader {
         self.proposals.committed().min(ctx.disk.durable())
     }
 
-    /// Sends everything that the learner lacks, then NEWLEADER (ZOOKEEPER-3104). All of it is sent
-    /// as committed, even if no quorum has it yet: the learner makes it durable before
+    /// Chooses DIFF, TRUNC or SNAP for a learner whose log ends at `zxid`, and starts to send
+    /// everything that the learner lacks, then NEWLEADER (ZOOKEEPER-3104). All of that is sent as
+    /// committed, even if no quorum has it yet: the learner makes the history durable before
     /// acknowledging NEWLEADER (ZOOKEEPER-3911).
     pub(super) fn begin_sync(
         &mut self,
@@ -312,6 +328,9 @@ impl Leader {
         self.open_sync(link, plan, end, ctx)
     }
 
+    /// Handles a packet from a learner that was sent NEWLEADER. Only ACKs are allowed. With the ACK
+    /// of NEWLEADER the learner counts as synchronised, and gets UPTODATE if the leader serves
+    /// already.
     pub(super) fn on_packet_while_syncing(
         &mut self,
         link: LinkId,
@@ -356,7 +375,8 @@ impl Leader {
         Ok(())
     }
 
-    /// Sends UPTODATE, then what was held back since NEWLEADER.
+    /// Makes a synchronised learner take part in the broadcast. Sends UPTODATE, then the commits
+    /// that were held back since NEWLEADER, and to a follower also the outstanding proposals.
     pub(super) fn go_live(&mut self, link: LinkId, ctx: &mut RoleCtx<'_>) {
         let readable = self.last_readable(ctx);
         let Some(learner) = self.links.get_mut(&link) else {

@@ -3,6 +3,10 @@
 //!
 //! Heartbeats add frequent pings, and make a leader without a quorum step down quickly. See
 //! [`crate::heartbeat`].
+//!
+//! A learner is live once it has been sent UPTODATE. A lease lets a member respond to its clients
+//! for a short time after its last contact with a quorum ([`leases`]). An ensemble is mixed while a
+//! live learner takes no leases, like a Java server.
 
 use base::ids::{LinkId, ServerId, Zxid};
 use base::time::{PeerTime, millis};
@@ -15,7 +19,8 @@ use crate::learner_master::LearnerMaster;
 use crate::role::{End, RoleCtx};
 
 impl Leader {
-    /// Call when the epoch is established.
+    /// Makes the lease machine lead, and schedules the first heartbeat. Call when the epoch is
+    /// established.
     pub(super) fn start_heartbeats(&mut self, ctx: &mut RoleCtx<'_>) {
         ctx.tell_leases(leases::Input::Lead);
         if ctx.config.heartbeat.is_some() {
@@ -24,6 +29,9 @@ impl Leader {
         }
     }
 
+    /// Pings all live learners if a heartbeat is due, and then checks that a quorum responds. A
+    /// heartbeat that is late by about the failure timeout counts as a silence, in which the
+    /// followers may have left.
     pub(super) fn send_heartbeat_if_due(&mut self, ctx: &mut RoleCtx<'_>) -> Result<(), End> {
         let due = self.next_heartbeat.filter(|at| *at <= ctx.now);
         let Some((heartbeat, due)) = ctx.config.heartbeat.zip(due) else {
@@ -41,7 +49,8 @@ impl Leader {
         self.watch_quorum(heartbeat, ctx)
     }
 
-    /// A live learner responded to a ping.
+    /// Notes a live learner's ping response. If that learner is new or was silent, its clients may
+    /// be waiting for a lease, so the next heartbeat is brought forward.
     pub(super) fn ping_soon_if_lease_is_awaited(&mut self, link: LinkId, ctx: &mut RoleCtx<'_>) {
         if let Some(learner) = self.links.get_mut(&link)
             && learner.on_ping_response(link, ctx)
@@ -51,7 +60,8 @@ impl Leader {
         }
     }
 
-    /// The learner is alive, but this server is too busy to read.
+    /// Notes that the learner's bytes wait in the socket: the learner is alive, but this server is
+    /// too busy to read.
     pub(crate) fn on_bytes_unread(&mut self, link: LinkId, now: PeerTime) {
         if let Some(learner) = self.links.get_mut(&link) {
             learner.unread_at = now;
@@ -111,6 +121,8 @@ impl Leader {
         }
     }
 
+    /// Pings the selected learners, as far as they have been sent NEWLEADER. Each ping carries the
+    /// last zxid that the learner was sent.
     pub(super) fn ping(&mut self, whom: impl Fn(&LearnerLink) -> bool, ctx: &mut RoleCtx<'_>) {
         self.pinged += 1;
         let last = self.proposals.last();
@@ -130,9 +142,9 @@ impl Leader {
         }
     }
 
-    /// A learner answered a ping, and has received everything up to the response's zxid. The
-    /// learner's ACK timeout starts now and no earlier, because a proposal may be queued behind
-    /// everything else that the follower was missing.
+    /// Starts a learner's ACK timeout, if a ping response shows that the learner has received a
+    /// proposal and not acknowledged that proposal. The timeout starts no earlier, because a
+    /// proposal may be queued behind everything else that the follower was missing.
     pub(super) fn start_ack_timeout(&mut self, link: LinkId, pinged: Zxid, now: PeerTime) {
         let received = pinged.min(self.proposals.last());
         if let Some(learner) = self.links.get_mut(&link)
@@ -171,7 +183,8 @@ impl Leader {
             && ctx.configs.met(|id| id != self.id && follows(id))
     }
 
-    /// Checks once a tick whether a quorum is alive.
+    /// Ends the role if no quorum has been heard within `syncLimit`, or if a successor was named
+    /// `syncLimit` ago. Acts on every second call, which is once a tick.
     pub(super) fn check_quorum(&self, ctx: &RoleCtx<'_>) -> Result<(), End> {
         if self.phase != Phase::Serving || !self.passes.is_multiple_of(2) {
             return Ok(());

@@ -17,6 +17,10 @@
 //! disconnected. A serving leader puts the committed configuration into NEWLEADER, not a proposed
 //! one.
 //!
+//! A promise is an ACKEPOCH: the learner will follow no older epoch. A lost voter may lack writes
+//! that it has acknowledged, and a copy is the old state of the files that such a voter may still
+//! have. A function that returns `Err(End)` ends this server's role.
+//!
 //! Example: `transcripts/election.md`.
 
 mod broadcast;
@@ -58,10 +62,12 @@ pub(super) struct Leader {
     /// The new epoch, above every known accepted epoch. Fixed once a quorum has reported its
     /// accepted epochs.
     epoch: Epoch,
+    /// The random number that tells this epoch from others with the same number (`timeline`).
     tag: EpochTag,
     /// The current epoch and last zxid when this leader started. A learner that is ahead of them
     /// should lead instead.
     credentials: (Epoch, Zxid),
+    /// Which voters have to promise to follow this leader.
     quorum_rule: QuorumRule,
     /// Voters that reported their accepted epoch, that accepted the new epoch, and that have the
     /// initial history. Each set can include this server.
@@ -97,12 +103,14 @@ pub(super) struct Leader {
     pinged_for_syncs: u64,
     /// When to check the learners next. Checks run twice per tick.
     next_pass: PeerTime,
+    /// How many of those checks have run.
     passes: u64,
-    /// `None` until this server serves, and without heartbeats.
+    /// When the next heartbeat is due. `None` until this server serves, and without heartbeats.
     next_heartbeat: Option<PeerTime>,
     heartbeats_without_quorum: u32,
     /// The last heartbeat that found this server or its quorum silent for the failure timeout.
     silent_at: Option<PeerTime>,
+    /// The last of the negative ids that were given to learners without an id.
     last_anonymous_id: i64,
 }
 
@@ -118,12 +126,15 @@ enum Phase {
     Serving,
 }
 
-/// Voters that have lost data may have formed a quorum in later epochs that no voter remembers. A
-/// leader that needs them, or has a copy, skips this many epochs, so as not to reuse zxids that
-/// observers and clients have seen.
+/// How many epochs a leader skips if it needs voters that have lost data, or leads from a copy.
+/// Such voters may have formed a quorum in later epochs that no voter remembers, and zxids that
+/// observers and clients have seen must not be used again.
 pub const FORGOTTEN_EPOCHS_MAX: i64 = 1000;
 
 impl Leader {
+    /// Creates a leader that has just been elected, and that waits for the learners' accepted
+    /// epochs.
+    ///
     /// `floor` is the highest epoch that another server is known to have accepted. `attempts`
     /// counts how often this server started leading since it last served. The grace period doubles
     /// with each attempt, so that voters on a slow network eventually join in time.
@@ -200,7 +211,7 @@ impl Leader {
         })
     }
 
-    /// No member has applied more than this.
+    /// The highest commit or early commit that was sent. No member has applied more than this.
     pub(super) fn last_commit_sent(&self) -> Zxid {
         let early = self.early_commits.values().copied();
         early.fold(self.proposals.committed(), Zxid::max)
@@ -242,6 +253,9 @@ impl Leader {
         self.end_if_learners_left()
     }
 
+    /// Handles a learner's packet according to how far that learner has joined. A packet that does
+    /// not fit closes only that link. Afterwards the leader enters its next phase if a quorum
+    /// allows that.
     pub(super) fn on_packet(
         &mut self,
         link: LinkId,
@@ -294,9 +308,10 @@ impl Leader {
         Ok(())
     }
 
-    /// A voter that elected this server now votes for another server, or in another round. The
-    /// others will probably elect a different leader without notifying this one, so it only waits
-    /// for voters that are already connecting.
+    /// Shortens the wait for a quorum, because a voter that elected this server now votes for
+    /// another server, or in another round. The others will probably elect a different leader
+    /// without notifying this one, so this leader only waits for voters that are already
+    /// connecting.
     pub(super) fn on_vote_withdrawn(&mut self, now: PeerTime) {
         self.vote_withdrawn_at.get_or_insert(now);
     }
@@ -315,7 +330,8 @@ impl Leader {
         }
     }
 
-    /// The disk finished a write.
+    /// Continues after a disk write. A durable accepted epoch is proposed to the waiting learners.
+    /// A durable current epoch, or durable proposals, count like a follower's ACK.
     pub(super) fn on_persisted(&mut self, mark: Mark, ctx: &mut RoleCtx<'_>) -> Result<(), End> {
         match (self.phase, mark) {
             (Phase::AcceptingEpoch, Mark::AcceptedEpoch(epoch)) if epoch == self.epoch => {
@@ -347,7 +363,9 @@ impl Leader {
         self.since = ctx.now;
     }
 
-    /// Enters the next phase if a quorum has agreed. A sole voter does so immediately.
+    /// Enters the next phase if the current one has what it waits for: the accepted epochs of
+    /// enough voters, their promises, an idle disk, or a quorum with the initial history. A sole
+    /// voter needs nobody else.
     pub(super) fn advance(&mut self, ctx: &mut RoleCtx<'_>) {
         let quorum_rule = self.quorum_rule;
         let enough = |set: &BTreeSet<ServerId>, ctx: &RoleCtx<'_>| match quorum_rule {
@@ -365,6 +383,8 @@ impl Leader {
             }
             Phase::CollectingPromises if enough(&self.promises_from, ctx) => {
                 self.enter(Phase::StoringRecord, ctx);
+                // The promises make this server's history the ensemble's. So the server stores the
+                // epoch's identity, and is intact even if it had lost data.
                 ctx.disk.fenced_since = crate::fencing::fenced_since(self.epoch, quorum_rule, ctx);
 
                 let continued = self.continued_ensemble(ctx);
@@ -409,8 +429,9 @@ impl Leader {
         }
     }
 
-    /// A quorum has this leader's initial history, so that history is committed and the epoch is
-    /// established.
+    /// Starts to serve. A quorum has this leader's initial history, so that history is committed
+    /// and the epoch is established. A configuration that was only proposed becomes active too, and
+    /// may name another leader.
     fn activate(&mut self, ctx: &mut RoleCtx<'_>) {
         self.enter(Phase::Serving, ctx);
         let history = self.proposals.last();
@@ -447,6 +468,9 @@ impl Leader {
         }
     }
 
+    /// Handles the timers. Gives up if no quorum has joined in time, and sends a heartbeat if one
+    /// is due. Twice in each tick, also disconnects silent or lagging learners, pings the others,
+    /// and checks the quorum.
     pub(super) fn tick(&mut self, ctx: &mut RoleCtx<'_>) -> Result<(), End> {
         let gives_up_at = self.gives_up_at(ctx.config);
         if gives_up_at.is_some_and(|at| at <= ctx.now) {
@@ -476,7 +500,7 @@ impl Leader {
         self.end_if_learners_left()
     }
 
-    /// Hands over to the successor once no learner is connected.
+    /// Ends the role if there is a successor, and no learner is connected any more.
     fn end_if_learners_left(&self) -> Result<(), End> {
         match self.successor {
             Some(designated) if self.links.is_empty() => Err(End::Designated(designated)),

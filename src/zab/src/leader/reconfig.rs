@@ -67,7 +67,9 @@ impl Leader {
         }
     }
 
-    /// Commits and activates a configuration.
+    /// Commits the reconfiguration at `at`, and activates the configuration here and on all live
+    /// learners. Learners that are still joining are disconnected. If this server cannot lead the
+    /// new configuration, the packets name a successor.
     pub(super) fn commit_config(&mut self, at: Zxid, config: Membership, ctx: &mut RoleCtx<'_>) {
         // The successor and the overlap depend on the old configuration, so they are determined
         // before the commit.
@@ -107,9 +109,10 @@ impl Leader {
         self.set_successor(designated, ctx);
     }
 
-    /// How far the leader can commit when a quorum of the active configuration has acknowledged
-    /// `to`. If `to` is past the [`Overlap`], that quorum has already persisted the new
-    /// configuration, and the old members are no longer needed.
+    /// Returns how far the leader can commit when a quorum of the active configuration has
+    /// acknowledged `to`. Within the [`Overlap`], that is no further than a quorum of the old
+    /// members has acknowledged. If `to` is past the overlap, the new quorum has already persisted
+    /// the new configuration, and the overlap ends.
     pub(super) fn limit_by_old_quorum(&mut self, to: Zxid, ctx: &RoleCtx<'_>) -> Zxid {
         let Some(mut overlap) = self.overlap.take().filter(|overlap| to <= overlap.last) else {
             return to;
@@ -130,8 +133,9 @@ impl Leader {
         to.min(acked)
     }
 
-    /// A learner connected with the active configuration. A follower that becomes an observer
-    /// disconnects at the commit and returns this way, without sending further ACKs.
+    /// Counts an old member as informed of the commit, because that member has connected with the
+    /// active configuration. A follower that becomes an observer disconnects at the commit and
+    /// returns this way, without sending further ACKs.
     pub(super) fn on_config_known(&mut self, server: ServerId, ctx: &mut RoleCtx<'_>) {
         if let Some(overlap) = &mut self.overlap
             && overlap.old.is_voter(server)
@@ -161,6 +165,8 @@ impl Leader {
         }
     }
 
+    /// Notes that another server leads next, which stops all commits. Does nothing if `designated`
+    /// is this server.
     pub(super) fn set_successor(&mut self, designated: ServerId, ctx: &RoleCtx<'_>) {
         if designated != self.id {
             self.successor = Some(designated);

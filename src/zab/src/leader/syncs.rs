@@ -7,6 +7,10 @@
 //! leader, and the two are a quorum. Java's leader responds immediately (ZOOKEEPER-2136). One ping
 //! at a time serves all pending syncs. Corresponds to Java's `Leader.processSync`.
 //!
+//! A partner is a follower that takes early commits, and forms a quorum with the leader alone.
+//! `prepared` is the last zxid that the leader has assigned to a request, which may not be proposed
+//! yet.
+//!
 //! Example: `transcripts/sync.md`.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -54,13 +58,14 @@ impl Syncs {
         self.0.remove(&Some(link));
     }
 
-    /// Call before the source gets the commit of `zxid`, which must not overtake an earlier sync.
-    /// These syncs need no ping, because the quorum of that commit was in this epoch after they
-    /// arrived.
+    /// Responds to the source's syncs that must precede the commit of `zxid`. Call before the
+    /// source gets that commit. These syncs need no ping, because the quorum of that commit was in
+    /// this epoch after they arrived.
     pub(super) fn respond_before(&mut self, source: SyncSource, zxid: Zxid, ctx: &mut RoleCtx<'_>) {
         self.respond_while(source, |sync| sync.after < zxid, ctx);
     }
 
+    /// Responds to the source's oldest syncs, up to the first one that is not due.
     fn respond_while(
         &mut self,
         source: SyncSource,
@@ -99,6 +104,8 @@ impl Leader {
         }
     }
 
+    /// Queues a sync until everything proposed or prepared so far is committed, and a quorum has
+    /// answered a later ping. A partner gets the response at once.
     fn enqueue_sync(&mut self, source: SyncSource, prepared: Zxid, ctx: &mut RoleCtx<'_>) {
         // Counter 0 marks the start of an epoch, not a transaction.
         let after = match prepared.counter() {
@@ -121,15 +128,17 @@ impl Leader {
         self.respond_to_syncs(ctx);
     }
 
-    /// A follower went live. The ACK may have been sent before the pending syncs arrived, so the
-    /// follower only counts for them once it answers a new ping.
+    /// Makes all pending syncs wait for a ping that is not sent yet. Call when a follower goes
+    /// live: that follower's ACK may have been sent before the syncs arrived, and so confirms
+    /// nothing.
     pub(super) fn require_new_ping(&mut self) {
         for sync in self.syncs.0.values_mut().flatten() {
             sync.ping = self.pinged + 1;
         }
     }
 
-    /// A live learner answered a ping. Learners answer pings in order, so counting is enough.
+    /// Counts a live learner's ping response, and responds to the syncs that this confirms.
+    /// Learners answer pings in order, so counting is enough.
     pub(super) fn count_ping_response(&mut self, link: LinkId, ctx: &mut RoleCtx<'_>) {
         if let Some(learner) = self.links.get_mut(&link) {
             learner.answered = self.pinged.min(learner.answered + 1);

@@ -2,6 +2,8 @@
 //! last zxid.
 //!
 //! Corresponds to Java's `Learner.registerWithLeader`.
+//!
+//! A function that returns `Err(End)` ends this server's role.
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use proto::additions::lease::Lessee;
@@ -16,6 +18,9 @@ use crate::role::{ALREADY_ACCEPTED, End, RoleCtx, packet_out_of_place};
 use crate::{Output, Write, identity};
 
 impl Learner {
+    /// Greets the leader on a new link, with FOLLOWERINFO or OBSERVERINFO. The greeting has this
+    /// server's id and accepted epoch, and the trailer asks for early commits and leases if those
+    /// are configured. A link to another server, or a second link, is closed.
     pub(crate) fn on_connected(&mut self, to: ServerId, link: LinkId, ctx: &mut RoleCtx<'_>) {
         if to != self.leader || self.link.is_some() {
             ctx.out.push(Output::Close(link));
@@ -51,6 +56,8 @@ impl Learner {
         ctx.send(link, greeting.with_trailer(&trailer));
     }
 
+    /// Handles LEADERINFO, which proposes an epoch. A foreign leader or an older epoch ends the
+    /// role. A new epoch is stored first, and acknowledged once the write is durable.
     pub(super) fn on_leader_info(
         &mut self,
         link: LinkId,
@@ -86,6 +93,11 @@ impl Learner {
         Ok(())
     }
 
+    /// Sends ACKEPOCH with the end of the log, or without a zxid to request a snapshot. `current`
+    /// is this server's current epoch, or [`ALREADY_ACCEPTED`].
+    ///
+    /// A server that has lost data always requests a snapshot. One that only prefers a snapshot
+    /// does so if this ACKEPOCH cannot count anyway.
     pub(super) fn send_ack_epoch(
         &mut self,
         link: LinkId,

@@ -15,10 +15,12 @@ use crate::heartbeat::Monitor;
 use crate::role::{End, RoleCtx};
 
 impl Learner {
-    /// Call for each packet from the leader. Returns true if the packet restarts `syncLimit`.
-    /// Packets that overtake proposals do not, because a leader whose disk hangs may send nothing
-    /// else.
-    /// Lowers the zxid of such a ping to the end of the log, so that the response confirms only
+    /// Shows a packet from the leader to the monitor, which the first LEASE creates. Call for each
+    /// such packet.
+    ///
+    /// Returns true if the packet restarts `syncLimit`. LEASE, SESSIONS and a ping that has
+    /// overtaken proposals do not, because a leader whose disk hangs may send nothing else. The
+    /// zxid of such a ping is lowered to the end of the log, so that the response confirms only
     /// what has arrived.
     pub(super) fn monitor_packet(
         &mut self,
@@ -67,9 +69,10 @@ impl Learner {
         }
     }
 
-    /// Another voter has no leader. If this server hears nothing either, the leader has probably
-    /// failed, and the election needs this server's vote. That includes a server that is rejoining
-    /// a leader which it has suspected.
+    /// Makes this server quicker to leave a silent leader, because another voter has no leader. If
+    /// this server hears nothing either, the leader has probably failed, and the election needs
+    /// this server's vote. That includes a server that is rejoining a leader which it has
+    /// suspected.
     pub(crate) fn on_other_voter_looking(&mut self, is_later_round: bool, ctx: &RoleCtx<'_>) {
         self.is_leader_doubted |= is_later_round && ctx.detector.suspects(self.leader);
         if let Some(monitor) = &mut self.monitor {
@@ -85,6 +88,8 @@ impl Learner {
         (silence >= 2 * interval).then_some(silence)
     }
 
+    /// When [`Self::check_heartbeats`] is due. Before this server serves, only a doubted leader is
+    /// watched.
     pub(super) fn heartbeat_deadline(&self, config: &PeerConfig) -> Option<PeerTime> {
         match self.phase {
             Phase::Serving(_) => self.monitor.as_ref().map(Monitor::deadline),
@@ -95,6 +100,7 @@ impl Learner {
         }
     }
 
+    /// Ends the role if the leader has been silent for the failure timeout.
     pub(super) fn check_heartbeats(&mut self, ctx: &mut RoleCtx<'_>) -> Result<(), End> {
         let deadline = self.heartbeat_deadline(ctx.config);
         if deadline.is_none_or(|at| ctx.now < at) {

@@ -14,6 +14,8 @@
 //! (ZOOKEEPER-2846), and everything received during synchronisation is logged before NEWLEADER is
 //! acknowledged (ZOOKEEPER-3911).
 //!
+//! A function that returns `Err(End)` ends this server's role.
+//!
 //! Examples: `transcripts/election.md`, `transcripts/diff.md`, `transcripts/trunc.md`,
 //! `transcripts/snap.md`.
 
@@ -48,7 +50,9 @@ pub(super) struct Learner {
     is_observer: bool,
     /// Request a snapshot, because the local log cannot be used for a DIFF or TRUNC.
     wants_snapshot: bool,
+    /// When this role began.
     began: PeerTime,
+    /// When to dial again, after a link that closed at once.
     redial_at: Option<PeerTime>,
     link: Option<LinkId>,
     /// LEADERINFO had a trailer.
@@ -70,7 +74,9 @@ pub(super) struct Learner {
 
 #[derive(Debug)]
 enum Phase {
+    /// There is no link yet.
     Dialling,
+    /// FOLLOWERINFO or OBSERVERINFO was sent. The leader responds with LEADERINFO.
     Greeting,
     /// The accepted epoch is being written.
     Promising(Epoch),
@@ -83,9 +89,11 @@ enum Phase {
     /// may depend on its ACK. So the server first waits for the transactions that follow the
     /// snapshot.
     Buffering(BufferedSync),
+    /// The missing transactions are arriving, up to NEWLEADER.
     Syncing(SyncProgress),
     /// NEWLEADER arrived. The history and the current epoch are being written.
     Entering(SyncProgress),
+    /// NEWLEADER was acknowledged. The leader sends UPTODATE once it serves.
     Acknowledged(SyncProgress),
     Serving(Broadcast),
 }
@@ -96,6 +104,9 @@ enum Broadcast {
     Observer(Observer),
 }
 
+/// Dials the leader, unless the committed configuration is still being written. The completion of
+/// that write then calls this again.
+///
 /// The greeting names a configuration, and the leader relies on this server never voting under an
 /// older one again. That configuration may have come with the notification that ended the election.
 fn dial_once_config_is_durable(leader: ServerId, ctx: &mut RoleCtx<'_>) {
@@ -105,6 +116,8 @@ fn dial_once_config_is_durable(leader: ServerId, ctx: &mut RoleCtx<'_>) {
 }
 
 impl Learner {
+    /// Starts to join `leader`. The learner requests a snapshot if `fetch` says so, or if this
+    /// server has lost data.
     pub(super) fn new(leader: ServerId, fetch: Fetch, ctx: &mut RoleCtx<'_>) -> Learner {
         dial_once_config_is_durable(leader, ctx);
         Learner {
@@ -148,7 +161,7 @@ impl Learner {
         }
     }
 
-    /// The leader responded to a sync from an observer that this follower serves.
+    /// Passes the leader's response to a sync on to the observer that has asked this follower.
     pub(super) fn on_observer_sync_response(&mut self, observer: LinkId, ctx: &mut RoleCtx<'_>) {
         self.heard_from_leader(ctx);
         if let Some(observers) = &mut self.observers {
@@ -189,6 +202,7 @@ impl Learner {
         silent_at.chain(others.into_iter().flatten()).min()
     }
 
+    /// When to give up on a silent leader, by ZooKeeper's limit for the current phase.
     fn silence_deadline(&self, config: &crate::PeerConfig) -> Option<PeerTime> {
         // The driver enforces the connect limit. This longer timeout is a backstop.
         let dial_limit = config.connect_limit + config.tick;
@@ -225,6 +239,8 @@ impl Learner {
         }
     }
 
+    /// Handles a closed link. An observer's link is forgotten. The leader's link ends the role,
+    /// unless that link was new and is dialled again.
     pub(super) fn on_link_down(&mut self, link: LinkId, ctx: &mut RoleCtx<'_>) -> Result<(), End> {
         if self.link != Some(link) {
             if let Some(observers) = &mut self.observers {
@@ -258,6 +274,9 @@ impl Learner {
         }
     }
 
+    /// Handles a packet from the leader according to the phase, or passes an observer's packet to
+    /// the observer master. Once this server has the leader's history, a trailer on UPTODATE or
+    /// PING updates the member record.
     pub(super) fn on_packet(
         &mut self,
         link: LinkId,
@@ -325,7 +344,9 @@ impl Learner {
         }
     }
 
-    /// The disk finished a write.
+    /// Sends what was waiting for a disk write: ACKEPOCH for the accepted epoch, the ACK of
+    /// NEWLEADER for the current epoch, and ACKs for proposals. A durable configuration allows the
+    /// dial.
     pub(super) fn on_persisted(&mut self, mark: Mark, ctx: &mut RoleCtx<'_>) -> Result<(), End> {
         if let (Phase::Dialling, Mark::CommittedConfig(_)) = (&self.phase, mark) {
             dial_once_config_is_durable(self.leader, ctx);

@@ -10,12 +10,14 @@ use super::{Learner, Phase};
 use crate::Output;
 use crate::role::RoleCtx;
 
-/// Longer than the 200 ms by which a leader may decide after its follower.
+/// For how long after the start of the role a closed link is dialled again. Longer than the 200 ms
+/// by which a leader may decide after its follower.
 const REDIAL_MAX: Duration = Duration::from_millis(250);
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 
 impl Learner {
-    /// The link has ended. Returns true if this server will dial again. The pauses double.
+    /// Schedules another dial if the link has ended early, before LEADERINFO. Returns true if this
+    /// server will dial again. The pauses double.
     pub(super) fn schedule_redial(&mut self, ctx: &RoleCtx<'_>) -> bool {
         let elapsed = ctx.now - self.began;
         let is_early = matches!(self.phase, Phase::Greeting) && elapsed < REDIAL_MAX;

@@ -2,6 +2,9 @@
 //! to UPTODATE.
 //!
 //! Corresponds to Java's `Learner.syncWithLeader`.
+//!
+//! A lost server may lack writes that it has acknowledged. Such a server has no vote, and must
+//! fetch a snapshot. A function that returns `Err(End)` ends this server's role.
 
 use std::collections::VecDeque;
 
@@ -21,9 +24,11 @@ use crate::observer_master::ObserverMaster;
 use crate::role::{End, RoleCtx, bare_packet, membership, packet_out_of_place};
 use crate::{Output, Write, identity};
 
-/// Limit on the bytes of transactions beyond the local log that a [`BufferedSync`] buffers in memory.
+/// Limit on the bytes of transactions beyond the local log that a [`BufferedSync`] buffers in
+/// memory.
 const BUFFERED_BYTES_MAX: usize = 16 << 20;
 
+/// What the leader has sent between DIFF, TRUNC or SNAP and UPTODATE.
 #[derive(Debug)]
 pub(super) struct SyncProgress {
     pub(super) epoch: Epoch,
@@ -35,6 +40,8 @@ pub(super) struct SyncProgress {
     config: Option<Membership>,
 }
 
+/// The packets after a snapshot that is not installed yet. They show how much of the local log is
+/// in the leader's history.
 #[derive(Debug)]
 pub(super) struct BufferedSync {
     pub(super) epoch: Epoch,
@@ -49,7 +56,9 @@ pub(super) struct BufferedSync {
 }
 
 impl Learner {
-    /// The snapshot is complete.
+    /// Installs a received snapshot at once if that is ahead of the whole local log, and this
+    /// server is not lost. Otherwise the following packets are buffered, until
+    /// [`Self::install_or_drop_snapshot`] can decide.
     pub(super) fn on_snapshot_complete(
         &mut self,
         link: LinkId,
@@ -73,10 +82,13 @@ impl Learner {
         });
     }
 
-    /// Enough of the leader's history has arrived to decide. If the local log matches that history
-    /// at least up to the delivered zxid, the snapshot is not needed: only entries that the leader
-    /// does not have are truncated. But a snapshot that covers the whole log is always installed,
-    /// because `forceSnapshotSync` exists to replace a diverged tree.
+    /// Decides between the received snapshot and the local log, and then handles the buffered
+    /// packets.
+    ///
+    /// If the local log matches the leader's history at least up to the delivered zxid, the
+    /// snapshot is dropped, and only entries that the leader does not have are truncated. But a
+    /// snapshot that covers the whole log is always installed, because `forceSnapshotSync` exists
+    /// to replace a diverged tree. So is a snapshot for a log that is lost or from a backup.
     pub(super) fn install_or_drop_snapshot(
         &mut self,
         link: LinkId,
@@ -131,6 +143,9 @@ impl Learner {
         Ok(())
     }
 
+    /// Handles a packet between DIFF, TRUNC or SNAP and UPTODATE. Transactions are logged, and
+    /// commits are only noted. If a transaction or a commit does not fit the log, this server
+    /// rejoins for a snapshot, or starts an election if it has already asked for one.
     pub(super) fn on_sync_packet(
         &mut self,
         link: LinkId,
@@ -181,6 +196,8 @@ impl Learner {
         })
     }
 
+    /// Handles NEWLEADER: adopts the leader's configuration and identity, marks this server as
+    /// intact, and writes the current epoch. The ACK follows when that epoch is durable.
     pub(super) fn on_new_leader(
         &mut self,
         packet: &QuorumPacket,
@@ -220,6 +237,9 @@ impl Learner {
         Ok(())
     }
 
+    /// Handles UPTODATE: applies what the leader has committed, activates the configuration of
+    /// NEWLEADER if that is committed, and starts to serve as a follower or an observer. The role
+    /// ends instead if that configuration changes the leader or this server's role.
     pub(super) fn on_up_to_date(&mut self, link: LinkId, ctx: &mut RoleCtx<'_>) -> Result<(), End> {
         let Phase::Acknowledged(sync) = &mut self.phase else {
             return End::look(Cause::EarlyUpToDate);
@@ -276,6 +296,7 @@ impl Learner {
 }
 
 impl BufferedSync {
+    /// Keeps a packet for later, and notes whether the local log has the packet's transaction too.
     pub(super) fn buffer(&mut self, packet: QuorumPacket, ctx: &RoleCtx<'_>) {
         let zxid = packet.zxid;
         let is_history = matches!(packet.kind, PacketKind::PROPOSAL | PacketKind::INFORM);
@@ -307,6 +328,7 @@ impl SyncProgress {
         }
     }
 
+    /// Notes a COMMIT, which must be for the next entry of the log.
     pub(super) fn commit(&mut self, zxid: Zxid, ctx: &RoleCtx<'_>) -> Result<(), HistoryError> {
         if let Some(committed) = next_committed(self.committed, zxid, ctx)? {
             self.committed = committed;

@@ -19,22 +19,22 @@ use crate::errors::Cause;
 use crate::role::End;
 use crate::{Output, Status};
 
-/// Replaces `syncLimit` while clients wait for the disk, because the backlog is full. A healthy
-/// disk catches up with a burst within this time.
+/// The limit for a lagging disk while the backlog is full, so that clients wait for the disk.
+/// Otherwise the limit is `syncLimit`. A healthy disk catches up with a burst within this time.
 pub(super) const BLOCKING_MAX: Duration = Duration::from_secs(2);
 
 /// The part of the backlog that other disks have committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DiskLag {
     None,
-    /// Only one commit at a time is watched.
+    /// The disk lacks the committed transaction `last`. Only one commit at a time is watched.
     Behind {
         last: Zxid,
         /// How long the disk has had to write `last`, as of `checked_at`.
         age: Duration,
         checked_at: PeerTime,
     },
-    /// Lasts until the disk has caught up.
+    /// This member has given up on the disk, until the disk has caught up.
     Stalled,
 }
 
@@ -44,6 +44,9 @@ impl Peer {
         self.disk_lag == DiskLag::Stalled
     }
 
+    /// Measures for how long the disk has lacked a committed transaction, and gives up on the disk
+    /// after `age_max`. Once the disk has written that transaction, the measurement starts again
+    /// with the latest commit.
     pub(super) fn watch_disk_lag(
         &mut self,
         now: PeerTime,
@@ -82,6 +85,8 @@ impl Peer {
         }
     }
 
+    /// Marks the disk as stalled, and has a leader begin a hand-over. A leader whose followers are
+    /// no quorum goes on instead.
     fn give_up_on_disk(&mut self, now: PeerTime, out: &mut Vec<Output>) {
         match self.role_and_ctx(now, out) {
             // Nobody else could lead, and this leader still serves reads.
@@ -97,6 +102,7 @@ impl Peer {
         self.disk_lag = DiskLag::Stalled;
     }
 
+    /// Ends the role of a serving member whose disk is stalled, unless a hand-over is under way.
     pub(super) fn leave_if_stalled(&self) -> Result<(), End> {
         let must_leave =
             self.is_disk_stalled() && self.serving().is_some() && !self.is_handing_over();

@@ -1,12 +1,16 @@
-//! Keeps the notifications of foreign members away from the election. [`crate::identity`] has the
-//! rules.
+//! Keeps the notifications of foreign members away from the election. A member is foreign if its
+//! data belongs to another ensemble, or to another branch of the history. [`crate::identity`] has
+//! the rules.
 //!
-//! A LOOKING foreign server gets a **refusal**, so that both sides know. A refusal holds no vote
-//! and gets no response.
+//! A LOOKING foreign server gets a refusal, so that both sides know. A refusal holds no vote and
+//! gets no response.
 //!
-//! A member that is not serving **abstains** while it hears from a successor of its ensemble, so
-//! that old members form no quorum beside a recovered ensemble. The successor may be a clone or a
+//! A member that is not serving abstains while it hears from a successor of its ensemble, so that
+//! old members form no quorum beside a recovered ensemble. The successor may be a clone or a
 //! forgery. So the member stores nothing, and still joins a leader that has a quorum.
+//!
+//! A successor is a foreign ensemble that continues this one's history, as after `ensemble
+//! recover`. To abstain is to cast no vote.
 //!
 //! Examples: `transcripts/foreign-volume.md`, `transcripts/recovery.md`.
 
@@ -24,7 +28,8 @@ use crate::identity::{self, Exclusion, Foreign};
 use crate::role::End;
 
 impl Peer {
-    /// Why this server stays out, if the reason is that its data is foreign.
+    /// Why this server stays out of the ensemble, if foreign data is the reason: this server has
+    /// heard from a successor, or so many voters are foreign that the rest are no quorum.
     pub fn exclusion(&self) -> Option<Exclusion> {
         if let Some((successor, _)) = self.superseded_by {
             return Some(Exclusion::Superseded(successor));
@@ -58,8 +63,11 @@ impl Peer {
         self.why_foreign(server).is_some()
     }
 
-    /// Whether the election may see this notification. Removes a vote for a foreign server, which a
-    /// member without an identity may have adopted and passed on.
+    /// Returns whether the election may see this notification.
+    ///
+    /// A foreign sender is reported to the driver, remembered, and sent a refusal if the sender is
+    /// LOOKING. In another sender's notification, a vote for a foreign server is removed. A member
+    /// without an identity may have adopted such a vote and passed it on.
     pub(super) fn filter_foreign(
         &mut self,
         now: PeerTime,
@@ -106,6 +114,7 @@ impl Peer {
         Ok(!is_refusal)
     }
 
+    /// A notification without a vote, whose trailer shows the receiver why this server is foreign.
     fn refusal(&self) -> Notification {
         let trailer = NotificationTrailer {
             sender: self.disk.summary(),
@@ -138,8 +147,11 @@ impl Peer {
         }
     }
 
-    /// Remembers a foreign server, and withdraws any vote for that server that was adopted from
-    /// another voter.
+    /// Remembers a foreign server, and begins to abstain if that server is a successor.
+    ///
+    /// If either is new, a running election starts again, which withdraws any vote for that server.
+    /// A leader that now abstains ends its role, and so does a learner that is still joining that
+    /// server.
     fn note_foreign(
         &mut self,
         now: PeerTime,

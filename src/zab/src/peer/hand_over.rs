@@ -21,6 +21,8 @@ impl Peer {
         matches!(&self.role, PeerRole::Leading(leader) if leader.is_handing_over())
     }
 
+    /// Starts a requested hand-over on a leader. A serving learner forwards the request to its
+    /// Ferrokeeper leader or observer master. Any other server refuses.
     pub(super) fn request_hand_over(
         &mut self,
         now: PeerTime,
@@ -41,7 +43,9 @@ impl Peer {
         }
     }
 
-    /// A successor that needs this server for its quorum would gain nothing.
+    /// Tells the connected Ferrokeeper members that this server is about to stop. A leader also
+    /// hands over, but only if the followers are a quorum: a successor that needs this server would
+    /// gain nothing.
     pub(super) fn hand_over_before_stop(&mut self, now: PeerTime, out: &mut Vec<Output>) {
         self.is_stopping = true;
 
@@ -59,8 +63,11 @@ impl Peer {
         }
     }
 
-    /// A leader whose `dataDir` hangs still serves, so stepping down would be wrong: if the other
-    /// members' disks hang too, nobody can store a new epoch.
+    /// Notes the health of `dataDir`, and has a leader hand over if that disk hangs, at most once
+    /// for each cooldown.
+    ///
+    /// Such a leader still serves, so stepping down would be wrong: if the other members' disks
+    /// hang too, nobody can store a new epoch.
     pub(super) fn on_data_dir_health(
         &mut self,
         now: PeerTime,
@@ -79,6 +86,8 @@ impl Peer {
         }
     }
 
+    /// Handles a HANDOVER packet from this server's leader, or a request or an acceptance from a
+    /// synchronised learner.
     pub(super) fn on_hand_over_packet(
         &mut self,
         now: PeerTime,
@@ -110,6 +119,8 @@ impl Peer {
         Ok(())
     }
 
+    /// Handles a HANDOVER packet on a learner: accepts an offer if this server can lead, ends the
+    /// role when a successor is named, and passes a refusal on to the driver and to any observers.
     fn on_hand_over_from_upstream(
         &self,
         link: LinkId,
@@ -147,7 +158,8 @@ impl Peer {
             && !self.disk.is_log_out_of_space()
     }
 
-    /// Call after every input.
+    /// Gives up on a successor that is late, and lets a leader continue its hand-over. Call after
+    /// every input.
     pub(super) fn advance_hand_over(
         &mut self,
         now: PeerTime,

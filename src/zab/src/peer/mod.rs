@@ -3,6 +3,9 @@
 //! Must not know how a role works. Only this module ends a role and starts the next. In between it
 //! waits for all disk writes to complete, so that each role starts with a stable log
 //! (ZOOKEEPER-4712). Corresponds to Java's `QuorumPeer`.
+//!
+//! A function that returns `Err(End)` ends the role: [`Peer::step`] passes that value to
+//! `end_role`.
 
 mod backlog;
 mod foreign;
@@ -56,7 +59,9 @@ pub struct Peer {
     status: Status,
     /// The leader that this server lost before the next election.
     former_leader: Option<ServerId>,
+    /// Why the previous role ended, until the driver takes the reason.
     last_end: Option<RoleEnd>,
+    /// For how long the leader had been silent then, until the driver takes that time.
     leader_silence: Option<Duration>,
     /// The highest epoch that another server is known to have accepted.
     accepted_elsewhere: Epoch,
@@ -78,6 +83,7 @@ pub struct Peer {
     data_dir: DataDirHealth,
 }
 
+/// The latest notification of each server, kept while this server can take no part in an election.
 type DeferredNotifications = BTreeMap<ServerId, ElectionMessage>;
 
 /// How long a leader that stepped down stays out of the election.
@@ -99,6 +105,7 @@ fn step_down_cooldown(before: Option<(PeerTime, Duration)>, now: PeerTime) -> Op
     }
 }
 
+/// What this server is doing, with the state that exists only meanwhile.
 #[derive(Debug)]
 enum PeerRole {
     /// Waiting for the previous role's disk writes. Notifications are deferred until they complete.
@@ -130,12 +137,18 @@ impl PeerRole {
     }
 }
 
+/// What follows once the previous role's disk writes have completed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum NextRole {
+    /// Start an election.
     Look,
+    /// Start an election after this pause.
     LookIn(Duration),
+    /// Rejoin this leader, and request a snapshot.
     Resync(ServerId),
+    /// Join the leader that a reconfiguration has named.
     Designated(ServerId),
+    /// Join the successor of a planned hand-over.
     HandedOver(ServerId),
 }
 
@@ -198,8 +211,8 @@ impl Peer {
         }
     }
 
-    /// The disk has no space to extend the log. The next leader is asked for a snapshot: its tree
-    /// may have shrunk, and installing the snapshot deletes the old tree and log.
+    /// Notes that the disk has no space to extend the log. The next leader is asked for a snapshot:
+    /// its tree may have shrunk, and installing the snapshot deletes the old tree and log.
     pub fn mark_log_out_of_space(&mut self) {
         self.disk.mark_log_out_of_space();
     }
@@ -216,6 +229,7 @@ impl Peer {
         let handed_over = taken.and_then(|()| self.advance_hand_over(now, out));
         self.watch_disk_lag(now, self.config.sync_limit, out);
 
+        // The input, a hand-over or a stalled disk may each end the role.
         if let Err(end) = handed_over.and_then(|()| self.leave_if_stalled()) {
             if let PeerRole::Learning(learner) = &self.role {
                 self.leader_silence = learner.silence(now, &self.config);
@@ -235,6 +249,7 @@ impl Peer {
             out.push(Output::Synced(self.synced_followers()));
         }
 
+        // Serving ends a series of failed attempts to lead, an abstention, and a recovery.
         if let Some(epoch) = self.serving() {
             self.election.on_serving(epoch);
             self.attempts = 0;
@@ -246,6 +261,7 @@ impl Peer {
         }
     }
 
+    /// Handles the inputs that concern the whole peer, and passes the others to the current role.
     fn handle_input(
         &mut self,
         now: PeerTime,
@@ -349,6 +365,7 @@ impl Peer {
         }
     }
 
+    /// Ends an abstention that has timed out, and lets the role or the election check its timers.
     fn tick(&mut self, now: PeerTime, out: &mut Vec<Output>) -> Result<(), End> {
         self.end_abstention_if(|_, until| until <= now, now, out);
 
@@ -367,6 +384,7 @@ impl Peer {
         }
     }
 
+    /// Records a completed disk write, and lets the role send what was waiting for that write.
     fn on_persisted(
         &mut self,
         now: PeerTime,
@@ -388,7 +406,8 @@ impl Peer {
         }
     }
 
-    /// Handles inputs about links and proposals. They may arrive after their role has ended.
+    /// Passes an input about links or proposals to the leader or the learner. Such an input may
+    /// arrive after its role has ended. A new link is then closed, and anything else is ignored.
     fn dispatch_to_role(
         &mut self,
         now: PeerTime,
@@ -455,6 +474,7 @@ impl Peer {
         Ok(())
     }
 
+    /// Borrows the current role, together with the state that the role may use.
     fn role_and_ctx<'a>(
         &'a mut self,
         now: PeerTime,
@@ -471,7 +491,11 @@ impl Peer {
         (&mut self.role, ctx)
     }
 
-    /// Handles a notification from the election port.
+    /// Passes a notification to the election, and starts the role if that decides the election.
+    /// Between roles the notification is kept for later.
+    ///
+    /// The notification may also show that this server has lost data, or bring a newer
+    /// configuration. If the members change, the election starts again.
     fn pass_to_election(
         &mut self,
         now: PeerTime,
@@ -479,6 +503,7 @@ impl Peer {
         message: ElectionMessage,
         out: &mut Vec<Output>,
     ) {
+        // A server that has just started must not disturb Java voters that are about to decide.
         if self.election.is_late_for_java(from, &message) {
             self.election.pause();
             self.role = PeerRole::Pausing(now + JAVA_START_PAUSE, DeferredNotifications::new());
@@ -555,6 +580,8 @@ impl Peer {
         }
     }
 
+    /// Starts to lead, or to join a leader. With [`Fetch::Snapshot`], a learner requests a snapshot
+    /// even if its log could be continued.
     fn become_role(&mut self, now: PeerTime, status: Status, fetch: Fetch, out: &mut Vec<Output>) {
         assert!(self.disk.has_tree(), "a new role without a tree");
         self.status = status;
@@ -580,7 +607,8 @@ impl Peer {
         self.role = role;
     }
 
-    /// Ends the role and closes its links. The next role starts when the disk is idle.
+    /// Ends the role, closes its links, and decides what follows: an election, a pause, or a known
+    /// leader. That next step begins when the disk is idle.
     fn end_role(&mut self, end: End, out: &mut Vec<Output>) {
         let role = std::mem::replace(&mut self.role, PeerRole::Stopped);
         self.former_leader = match &role {
@@ -642,7 +670,8 @@ impl Peer {
         self.role = PeerRole::AwaitingDisk(next, DeferredNotifications::new());
     }
 
-    /// Starts the next role once all disk writes have completed.
+    /// Starts the next role or the election, once any pause is over and all disk writes have
+    /// completed. Then handles the notifications that were deferred meanwhile.
     fn proceed_once_disk_is_idle(&mut self, now: PeerTime, out: &mut Vec<Output>) {
         if let PeerRole::Pausing(until, deferred) = &mut self.role
             && *until <= now
@@ -654,8 +683,9 @@ impl Peer {
             return;
         };
         // Votes and promises must rest only on what is durable, so the backlog is written first (P1
-        // and P2). If the log ends in a later epoch than `currentEpoch`, `check_or_repair_epoch` starts one
-        // more write to repair that, or stops the server if that epoch was never accepted.
+        // and P2). If the log ends in a later epoch than `currentEpoch`, `check_or_repair_epoch`
+        // starts one more write to repair that, or stops the server if that epoch was never
+        // accepted.
         if !self.disk.is_idle() || !self.check_or_repair_epoch(out) {
             return;
         }
@@ -709,6 +739,7 @@ impl Peer {
         }
     }
 
+    /// The role that this server has if `leader` leads.
     fn status_under(&self, leader: ServerId) -> Status {
         if leader == self.config.id {
             Status::Leading
@@ -719,9 +750,12 @@ impl Peer {
         }
     }
 
+    /// Returns true if the current epoch fits the log. Otherwise starts the write that repairs the
+    /// epoch, or stops the server.
+    ///
     /// A log with a transaction of some epoch also has that epoch's initial history. So the epoch
     /// was entered, even if a crash prevented the epoch file from being written. This does not hold
-    /// for a lost server. Returns true if there is nothing to repair.
+    /// for a server that has lost data.
     fn check_or_repair_epoch(&mut self, out: &mut Vec<Output>) -> bool {
         let last = self.disk.log().last().epoch();
         let disk = &mut self.disk;
@@ -790,7 +824,7 @@ impl Peer {
         self.status
     }
 
-    /// `None` while looking.
+    /// The server that leads, which may be this one. `None` while looking.
     pub fn leader(&self) -> Option<ServerId> {
         match self.status {
             Status::Looking => None,
@@ -818,8 +852,8 @@ impl Peer {
         }
     }
 
-    /// While serving: since this epoch, every leader has logged a fence for each session that
-    /// moved. `None` if the current leader does not.
+    /// The epoch since which every leader has logged a fence for each session that moved. `None` if
+    /// the current leader logs none. Only meaningful while serving.
     pub fn fenced_since(&self) -> Option<Epoch> {
         self.disk.fenced_since
     }
@@ -847,7 +881,8 @@ impl Peer {
         self.disk.committed()
     }
 
-    /// False while the tree has made way for a snapshot. See [`Output::ReceiveSnapshot`].
+    /// Whether the tree is in memory. False while the tree has made way for a snapshot: see
+    /// [`Output::ReceiveSnapshot`].
     pub fn has_tree(&self) -> bool {
         self.disk.has_tree()
     }
@@ -905,7 +940,7 @@ impl Peer {
         }
     }
 
-    /// How many learners this server is synchronising, with or without a snapshot as given.
+    /// How many learners this server is synchronising in this way.
     pub fn syncs_under_way(&self, kind: SyncKind) -> u64 {
         let master = self.role.master();
         master.map_or(0, |master| syncs_under_way(master.links(), kind))

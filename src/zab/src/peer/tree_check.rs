@@ -51,6 +51,7 @@ pub enum TreeVerdict {
     Wrong(Zxid),
 }
 
+/// This server's state in the comparison of trees.
 #[derive(Debug, Default)]
 pub(super) struct TreeChecker {
     verdict: TreeVerdict,
@@ -67,6 +68,7 @@ pub(super) struct TreeChecker {
     next_attempt: PeerTime,
 }
 
+/// One comparison, in which the leader collects the digests at `zxid`.
 #[derive(Debug)]
 struct Poll {
     zxid: Zxid,
@@ -96,7 +98,8 @@ impl TreeChecker {
         matches!(self.verdict, TreeVerdict::Wrong(_))
     }
 
-    /// `has_dissent`: the leader and a learner have different digests.
+    /// Updates the verdict from the own digest and from the digest on which a quorum agrees, if
+    /// any. `has_dissent`: the leader and a learner have different digests.
     fn judge(&mut self, zxid: Zxid, own: u64, quorum: Option<u64>, has_dissent: bool) {
         self.verdict = match (self.verdict, quorum) {
             (_, Some(digest)) if digest == own => TreeVerdict::Confirmed,
@@ -132,7 +135,8 @@ impl Peer {
         self.trees.is_wrong() && self.status != Status::Leading
     }
 
-    /// On a leader, ends a comparison that is overdue, and starts the next.
+    /// Notes whether this server may replace a wrong tree. A serving leader also ends a comparison
+    /// that is overdue, and starts the next one.
     pub(super) fn compare_trees(
         &mut self,
         now: PeerTime,
@@ -146,8 +150,8 @@ impl Peer {
             && let PeerRole::Leading(leader) = &self.role
             && self.trees.poll.is_none()
         {
-            // A partner may have applied early commits, and no member can measure a zxid that it
-            // has passed.
+            // With early commits a follower may have applied more than the leader, and no member
+            // can measure a zxid that it has passed.
             let zxid = committed.max(leader.last_commit_sent());
             self.trees.poll = Some(Poll {
                 zxid,
@@ -160,6 +164,8 @@ impl Peer {
         Ok(())
     }
 
+    /// Takes this server's own digest from the driver. A leader counts the digest. A learner sends
+    /// the digest to the leader, and compares it with the tally if that has already arrived.
     pub(super) fn on_tree_measured(
         &mut self,
         now: PeerTime,
@@ -181,6 +187,8 @@ impl Peer {
         self.apply_tally(now, out)
     }
 
+    /// Handles a TREECHECK packet: the leader's request or tally on a learner, or a learner's
+    /// digest on the leader. A request for a zxid that this server has already passed is ignored.
     pub(super) fn on_tree_check_packet(
         &mut self,
         now: PeerTime,
@@ -229,7 +237,8 @@ impl Peer {
         }
     }
 
-    /// Leader: ends the comparison once a quorum agrees, or no more responses are expected.
+    /// Ends the leader's comparison once a quorum agrees, or no more responses are expected, and
+    /// sends the tally to the learners. The leader steps down if a quorum has another tree.
     fn count_digests(&mut self, now: PeerTime, out: &mut Vec<Output>) -> Result<(), End> {
         let Some(poll) = &mut self.trees.poll else {
             return Ok(());
@@ -271,7 +280,10 @@ impl Peer {
         Ok(())
     }
 
-    /// Learner: compares the own digest with the tally, once both are there.
+    /// Compares a learner's digest with the tally, once both are there. A learner with a wrong tree
+    /// requests a snapshot, if the sender's tree is right and a repair is allowed now. Otherwise
+    /// the learner ends its role if the tree has become wrong or right, or else passes the tally on
+    /// to its observers.
     fn apply_tally(&mut self, now: PeerTime, out: &mut Vec<Output>) -> Result<(), End> {
         let Some((zxid, own)) = self.trees.own else {
             return Ok(());
@@ -311,6 +323,7 @@ impl Peer {
         out.extend(links.map(|link| Output::Send(link, check.to_packet(zxid))));
     }
 
+    /// The links of the Ferrokeeper learners that have acknowledged NEWLEADER.
     pub(super) fn synced_ferrokeepers(&self) -> BTreeMap<LinkId, ServerId> {
         let learners = self.learners().into_iter();
         learners
@@ -319,12 +332,14 @@ impl Peer {
             .collect()
     }
 
-    /// `None` unless this server serves. Before the first commit of an epoch, servers may know the
-    /// same history by different zxids, so the start of the epoch stands for all of them.
+    /// The last committed zxid, or `None` unless this server serves. Before the first commit of an
+    /// epoch, servers may know the same history by different zxids, so the start of the epoch
+    /// stands for all of them.
     fn commit_point(&self) -> Option<Zxid> {
         Some(self.disk.committed().max(Zxid::new(self.serving()?, 0)))
     }
 
+    /// A serving learner's link to its leader or observer master.
     pub(super) fn upstream(&self) -> Option<LinkId> {
         match &self.role {
             PeerRole::Learning(learner) => learner.serving().and(learner.link()),

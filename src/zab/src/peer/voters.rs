@@ -34,8 +34,11 @@ use crate::role::End;
 use crate::{Mark, Output, vote};
 
 impl Peer {
-    /// Merges what another member knows about who has had data into this member's record. If that
-    /// shows this member to be emptied or stale, the member gives up its vote and its role.
+    /// Merges what another member knows about who has had data into this member's record.
+    ///
+    /// The notification may show that this member is empty and has had data, or that this member is
+    /// stale. The member then gives up its vote and its role. Only the first case is stored at
+    /// once.
     pub(super) fn learn_who_had_data(
         &mut self,
         from: ServerId,
@@ -98,7 +101,11 @@ impl Peer {
         self.end_role(End::Look(reason), out);
     }
 
-    /// If so, the others may serve without this member, which must no longer count on empty voters
+    /// Whether the sender's notification shows that a quorum has this member's history. The sender
+    /// must have that history and the same identity. The quorum consists of the sender, this
+    /// member, and the voters for which the sender knows a position.
+    ///
+    /// The others may then serve without this member, which must no longer count on empty voters
     /// after a recovery.
     fn has_history_reached_quorum(&self, from: ServerId, message: &MemberSummary) -> bool {
         let has_history = !message.is_empty && !message.record.standing.is_lost();
@@ -109,6 +116,9 @@ impl Peer {
             && self.configs.met(is_reached)
     }
 
+    /// Whether the sender, an informant, knows that this member has acknowledged more than its
+    /// history has. Only a voter that could lead is believed, and only while this member does not
+    /// serve.
     fn is_stale(&self, informant: ServerId, message: &MemberSummary) -> bool {
         let quorum = self.configs.quorum();
         let position = message.record.reached.get(&self.config.id);
@@ -121,8 +131,12 @@ impl Peer {
         is_behind && could_informant_lead && self.serving().is_none()
     }
 
-    /// Spreads what a completed write has changed. Members that have a leader send no notifications
-    /// otherwise. `history_before` applies to the time before the write.
+    /// Tells all voters this member's record after a completed write that matters to them: the
+    /// record itself, the first epoch of an empty member, or a configuration. Members that have a
+    /// leader send no notifications otherwise. Also removes the servers that are no longer listed
+    /// from the record.
+    ///
+    /// `history_before` applies to the time before the write.
     pub(super) fn announce_record_after(
         &mut self,
         now: PeerTime,
