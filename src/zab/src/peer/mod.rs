@@ -737,6 +737,11 @@ impl Peer {
         for (from, message) in deferred {
             self.pass_to_election(now, from, message, out);
         }
+
+        // A deferred notification may have shown this server to be stale, which ends the new role
+        // without a disk write. No input would follow. The server has no vote then, so that cannot
+        // happen twice.
+        self.proceed_once_disk_is_idle(now, out);
     }
 
     /// The role that this server has if `leader` leads.

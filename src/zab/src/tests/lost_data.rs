@@ -2,9 +2,10 @@
 
 use proto::additions::identity::MemberRecord;
 use proto::additions::standing::MemberStanding;
-use proto::additions::trailer::{MemberSummary, NotificationTrailer};
+use proto::additions::trailer::{MemberSummary, NotificationTrailer, Trailer};
 
 use super::cluster::{Cluster, Store};
+use super::script::{Script, said, used};
 use super::*;
 
 /// Longer than every timeout, and than the election's backoff.
@@ -61,6 +62,30 @@ fn copy(cluster: &mut Cluster, id: i64) -> Store {
 fn start_from(cluster: &mut Cluster, id: i64, copy: Store) {
     cluster.nodes.get_mut(&id).unwrap().store = copy;
     cluster.start(id);
+}
+
+/// A notification before the first tick is deferred. To be stale needs no disk write, so no further
+/// input would wake the member.
+#[test]
+fn member_that_a_deferred_notification_shows_to_be_stale_goes_on_looking() {
+    let record = "identity=7\nhad-data=1,2\n";
+    let durable = Durable {
+        record: MemberRecord::decode(record).unwrap(),
+        ..used(3, 3)
+    };
+    let mut script = Script::new(config(1, members(3, 0)), durable);
+
+    let newer = z(1, 5);
+    let text = format!("{record}reached=1:{0}\nhistory={0}", newer.0);
+    let vote = Notification {
+        trailer: Some(Box::new(NotificationTrailer::decode(&text).unwrap())),
+        ..said(proto::election::PeerState::Looking, 2, newer, 1)
+    };
+    script.step(Input::Notification(ServerId(2), vote));
+
+    assert!(script.peer.record().standing.is_lost());
+    assert_eq!(script.writes, []);
+    assert_eq!(script.peer.deadline(), Some(script.now + millis(200)));
 }
 
 /// Each record is newer than every log, as if the log volumes had been copied first.
@@ -663,7 +688,7 @@ fn recovery_ends_when_another_member_has_the_history() {
     cluster.start(1);
     let vote = Notification {
         trailer: Some(Box::new(trailer)),
-        ..super::script::said(proto::election::PeerState::Following, 3, Zxid::ZERO, 1)
+        ..said(proto::election::PeerState::Following, 3, Zxid::ZERO, 1)
     };
     cluster.input(1, Input::Notification(ServerId(2), vote));
     cluster.start(3);
