@@ -31,7 +31,7 @@ jobs:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
       - uses: ./.github/actions/languages
-      - run: IMAGE_REPOSITORY=${REGISTRY:?see src/handbook/releasing.md}/${GITHUB_REPOSITORY,,} compat-tests/qualify build
+      - run: IMAGE_REPOSITORY=${REGISTRY:?see .github/RELEASING.md}/${GITHUB_REPOSITORY,,} compat-tests/qualify build
         shell: bash
         env:
           REGISTRY: ${{ vars.REGISTRY }}
@@ -166,7 +166,7 @@ jobs:
         with:
           pattern: release-*
           merge-multiple: true
-      - run: docker login "${REGISTRY:?see src/handbook/releasing.md}" --username "$GITHUB_ACTOR" --password-stdin <<< "$TOKEN"
+      - run: docker login "${REGISTRY:?see .github/RELEASING.md}" --username "$GITHUB_ACTOR" --password-stdin <<< "$TOKEN"
         env:
           TOKEN: ${{ github.token }}
       - name: Push both architectures under one tag

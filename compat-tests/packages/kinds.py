@@ -72,8 +72,8 @@ def base_system(sandbox: Sandbox, glibc: str = "2.36") -> Path:
     return file
 
 
-def commands(name: str, fence: str = "install") -> str:
-    """The blocks of install.md that have this fence. `name` is their section, and the further words of their fence."""
-    steps = procedures(fence)[f"install {name}"]
-    assert steps, f"install.md has no block `sh {fence}` for {name}"
+def commands(name: str, fence: str = "install", page: str = "install") -> str:
+    """The blocks of a page that have this fence. `name` is their section, and the further words of their fence."""
+    steps = procedures(fence)[f"{page} {name}"]
+    assert steps, f"{page}.md has no block `sh {fence}` for {name}"
     return "".join(block.code for _, block in steps)

@@ -9,6 +9,7 @@ import pytest
 
 from harness.ports import free_port
 from harness.waiting import PATIENCE, eventually
+from operations.handbook.pages import HANDBOOK, blocks
 from packages.chart.helm import CHART, documents, render
 
 pytestmark = pytest.mark.prometheus
@@ -143,6 +144,13 @@ def test_alerts(sandbox, name):
 def test_each_alert_fires_in_some_case():
     tested = {alert for _, _, alerts in (CASES | JOB_CASES).values() for alert in alerts}
     assert tested == set(re.findall(r"alert: Ferrokeeper(\w+)", RULES.read_text()))
+
+
+def test_prometheus_accepts_the_configuration_of_the_handbook(sandbox):
+    [example] = [block.code for block in blocks(HANDBOOK / "monitoring.md") if block.info == ["yaml"]]
+    file = sandbox.path / "prometheus.yml"
+    file.write_text(example.replace("/usr/share/ferrokeeper/alerts.yml", str(RULES)))
+    assert "1 rule files found" in sandbox.run(["promtool", "check", "config", file]).stdout
 
 
 def test_alert_names_the_alarm_and_its_entry_in_the_handbook(sandbox):

@@ -144,7 +144,7 @@ def test_ensemble_from_installation_to_removal(sandbox, base_rpm, packages, olde
     edited = configs()
     # The upgrade, and then the downgrade.
     for writes, build in enumerate([packages, older_packages]):
-        operate(choose(build) + commands("upgrade", "procedure"))
+        operate(choose(build) + commands("upgrade-an-ensemble", "procedure", page="upgrade"))
         for member in members:
             member.assert_runs(build)
         assert configs() == edited

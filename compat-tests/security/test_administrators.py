@@ -1,4 +1,4 @@
-"""Every administrative action at every port, as a stranger: the handbook's table under "Administrator access"."""
+"""Every administrative action at every port, as a stranger: the handbook's table in super-user.md."""
 
 import json
 import re

@@ -207,7 +207,7 @@ def test_history_of_a_member_that_the_other_side_has_replaced_is_kept(sandbox):
     # The restored members get the higher zxids.
     for path in ("/more", "/most"):
         create(ensemble, path)
-    assert "help recovery two-histories" in old.spawn().wait_alarm("foreign_data")
+    assert "help two-histories" in old.spawn().wait_alarm("foreign_data")
 
     old.stop()
     for member in (*restored, new):

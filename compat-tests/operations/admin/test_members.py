@@ -71,7 +71,8 @@ def test_commands(ensemble):
         assert zab["last_zxid"] == hex((zab["zab_epoch"] << 32) + zab["zab_counter"])
 
         restore = member.http("POST", "/commands/restore", b"x", BY_IP)
-        assert restore.status == 503 and "ferrokeeper help recovery routine-practice" in restore.json()["error"]
+        assert restore.status == 503
+        assert "ferrokeeper help data-files copy-move-or-delete-files" in restore.json()["error"]
         snapshot = get(member, "/commands/snapshot", BY_IP)
         assert (snapshot.status, snapshot.body[:4]) == (200, b"ZKSN")
 

@@ -68,7 +68,7 @@ def moving(member):
 @pytest.mark.parametrize("role", ROLES)
 def test_each_metric_that_moves_with_java_moves_here_or_is_listed(members, role):
     java, ours = members[role]
-    section = (HANDBOOK / "monitoring.md").read_text().split("\n### Metrics that stay at zero\n")[1].split("\n#")[0]
+    section = (HANDBOOK / "metrics.md").read_text().split("\n## Metrics that stay at zero\n")[1].split("\n#")[0]
     listed = re.findall(r"`(.*?)`", "".join(re.findall(r"^\|.*?\|", section, re.M)))
 
     def missing():

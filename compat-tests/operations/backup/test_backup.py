@@ -132,7 +132,7 @@ def test_corruption_is_detected_before_anything_is_restored(sandbox, backup, pat
 
 
 def test_restore_does_not_overwrite_data(sandbox, backup):
-    assert "restore-a-subtree" in fails(sandbox, "restore", backup.directory, backup.server.config)
+    assert "help restore-subtree" in fails(sandbox, "restore", backup.directory, backup.server.config)
     assert "is a file" in fails(sandbox, "restore", backup.server.config, "--verify")
     server = stopped_server(sandbox, "/mine", b"")
     assert "already holds this server's data" in fails(sandbox, "restore", backup.directory, server.config)

@@ -133,7 +133,7 @@ def test_shell_takes_a_configuration_file_and_a_chroot_without_a_port(run, serve
 
 def test_version_and_help_on_a_rollback(run):
     assert run("version").stdout == run("--version").stdout != ""
-    assert run("help", "rollback").stdout.startswith("## Back to ZooKeeper\n")
+    assert run("help", "rollback").stdout.startswith("# Go back to ZooKeeper\n")
 
 
 def test_common_options_may_follow_the_command_of_the_shell(run, server):

@@ -69,18 +69,18 @@ wipe() {
 prepare() {
   local id drop_in=systemd/system/ferrokeeper.service.d/limits.conf
   install -D /dev/null zk1/$drop_in
-  follow operations prepare-a-machine decide
+  follow change-members prepare-a-machine decide
   new_ids=$*
   [ "$kind" != flags ] || files+=" /etc/default/server.jaas"
-  follow operations prepare-a-machine
+  follow change-members prepare-a-machine
   for id; do
     [ -e "zk$id/$drop_in" ]
     [ ! -e "zk$id/etc/server.pem" ]
   done
   if [ -e zk1/etc/server.pem ]; then
-    follow security issue-a-certificate-for-a-new-member
+    follow tls issue-a-certificate-for-a-new-member
   fi
-  follow operations add-a-member define
+  follow change-members add-a-member define
 }
 
 # expect_secured_after PROCEDURE: each running member refuses strangers, and serves an application. A member has one
@@ -91,7 +91,7 @@ expect_secured_after() {
   case $1 in
     # These start no member, and the ensemble may be down.
     *" decide" | *" define" | *" compare" | *prepare-a-machine | *for-a-new-member) return ;;
-    *fail-over-to-the-standby-site | *restore-an-ensemble | *two-histories) return ;;
+    *fail-over-to-the-standby-site | *restore-an-ensemble | *choose-a-history) return ;;
   esac
   for host in zk{1..6}; do
     if flock --nonblock "$host/pid" true; then continue; fi

@@ -10,7 +10,9 @@ from operations.handbook.pages import HANDBOOK, blocks
 
 
 def code(language):
-    return [block.code for block in blocks(HANDBOOK / "development.md") if block.info == [language]]
+    """packages/containers/test_testcontainers.py runs the examples for Testcontainers."""
+    found = [block for block in blocks(HANDBOOK / "development.md") if block.info == [language]]
+    return [block.code for block in found if block.section != "start-a-server-with-testcontainers"]
 
 
 FAILING_TESTS = """

@@ -8,7 +8,7 @@ import re
 
 import pytest
 
-from operations.handbook.pages import HANDBOOK, blocks
+from operations.handbook.pages import PAGES, blocks
 from operations.handbook.procedures import procedures
 
 STAND_INS = """
@@ -27,14 +27,14 @@ printf '%s\\n' dataDir=/data '# Secret: password=' | tee zk{4,5,6}.cfg
 echo ';clientPort=2181' | tee zk{1,2,3}.plaintext
 """
 LOOP = re.compile(r"\bfor .*\b(ssh|read_member|start_added|install_on) ", re.S)
-DEFINITIONS = ["security secure-a-running-ensemble", "operations add-a-member define"]
+DEFINITIONS = ["security secure-a-running-ensemble", "change-members add-a-member define"]
 
 
 def loops_over_hosts():
-    for page in ("install", "operations", "backups", "recovery", "security"):
-        for block in blocks(HANDBOOK / f"{page}.md"):
+    for page in PAGES:
+        for block in blocks(page):
             if block.info[:2] in (["sh", "procedure"], ["sh", "install"]) and LOOP.search(block.code):
-                yield pytest.param(block.code, id=f"{page}-{block.section}")
+                yield pytest.param(block.code, id=f"{page.stem}-{block.section}")
 
 
 @pytest.mark.parametrize("code", [*loops_over_hosts(), "reload_with a=b", "restart_with a=b", "start_added 4"])

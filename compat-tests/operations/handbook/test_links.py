@@ -15,7 +15,8 @@ pytestmark = pytest.mark.standard
 def sources():
     """Each file's text on one line, so that a reference may span lines."""
     files = [Path(top) / name for part in ("src", "docker") for top, _, names in os.walk(ROOT / part) for name in names]
-    for file in [ROOT / "README.md", *files]:
+    files += [*ROOT.glob(".github/*.md"), *ROOT.glob("bench/results/*.md"), TESTS / "qualification/README.md"]
+    for file in [ROOT / "README.md", ROOT / "bench/README.md", TESTS / "README.md", *files]:
         yield file, re.sub(r"\\?\n\s*(?://[/!]? )?", " ", file.read_text(errors="replace")).replace("  ", " ")
 
 
@@ -37,7 +38,8 @@ def test_markdown_links_resolve():
 
 
 def test_help_commands_name_pages_and_sections():
-    pages = "|".join(page.stem for page in PAGES)
+    # The longest name first, because `kubernetes` begins `kubernetes-backups`.
+    pages = "|".join(sorted((page.stem for page in PAGES), key=len, reverse=True))
     references = [
         (file, *found)
         for file, text in sources()
@@ -85,17 +87,16 @@ def test_the_tested_version_is_named(product, file, before_version):
     assert re.search(rf"^\| {product} \|[^|]* {version} \|", (HANDBOOK / "compatibility.md").read_text(), re.M)
 
 
-def test_incidents_cite_existing_tests():
-    cited = re.findall(r"`([\w/]+\.py)::(\w+)", (HANDBOOK / "incidents.md").read_text())
-    assert cited
-    for file, name in cited:
-        assert f"def {name}(" in (TESTS / file).read_text(), f"{file}::{name}"
-
-
 def test_every_alert_has_an_entry():
     alerts = re.findall(r"- alert: (\w+)", (ROOT / "docker/helm/alerts.yml").read_text())
     entries = [section for section in anchors(HANDBOOK / "alarms.md") if section.startswith("ferrokeeper")]
     assert sorted(entries) == sorted(set(map(anchor, alerts)))
+
+
+def test_every_alert_is_listed_with_its_severity():
+    rules = re.findall(r"- alert: (\w+).*?\{severity: (\w+)", (ROOT / "docker/helm/alerts.yml").read_text(), re.S)
+    listed = re.findall(r"^\| \[(Ferrokeeper\w+)\]\S+ \| (\w+) \|", (HANDBOOK / "monitoring.md").read_text(), re.M)
+    assert rules and sorted(listed) == sorted(rules)
 
 
 def test_the_architecture_page_names_existing_modules():

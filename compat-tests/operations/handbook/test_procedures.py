@@ -65,7 +65,7 @@ def test_scenario(sandbox, operator_env, recorder, scenario, kind):
 @pytest.mark.java
 def test_open_ensemble_is_closed_while_applications_hold_locks(sandbox, operator_env, recorder):
     libraries = f"{curator_classpath()}:{java.maven_classpath('netty', *java.NETTY)}"
-    for version, pages in {"plain": ["recipes.md"], "secure": ["recipes.md", "security.md"]}.items():
+    for version, pages in {"plain": ["recipes.md"], "secure": ["recipes.md", "secure-clients.md"]}.items():
         directory = sandbox.directory(version)
         for page in pages:
             for language in ("python", "java"):
@@ -90,7 +90,7 @@ def test_lost_site_is_restored_from_the_bucket(sandbox, operator_env, recorder):
 
 def run_scenario(sandbox, env, recorder, scenario, kind="open"):
     plain, recorded = sandbox.directory("procedures"), sandbox.directory("recorded")
-    for name, steps in (procedures() | procedures("walk")).items():
+    for name, steps in procedures().items():
         (plain / name).write_text("".join(block.code for _, block in steps))
         if kind == "open" and name in recorded_in(scenario):
             (recorded / name).write_text("".join(recorder.script(*step) for step in steps))

@@ -5,7 +5,6 @@ the machine.
 """
 
 import os
-import shutil
 import sys
 from pathlib import Path
 
@@ -13,12 +12,10 @@ import pytest
 
 from harness import java
 from harness.needs import UNSHARE
-from harness.project import ROOT
 from operations.handbook.pages import PAGES, blocks, save_programs
 
 MARKS = {
     "rehearse-migration": [pytest.mark.slow, pytest.mark.zkserver_script, pytest.mark.tcpdump],
-    "first-ensemble": [pytest.mark.extended, pytest.mark.openssl, pytest.mark.prometheus],
     "undo-deleteall": [pytest.mark.extended],
     "lost-majority": [pytest.mark.extended],
 }
@@ -43,12 +40,8 @@ def test_walk(sandbox, operator_env, recorder, page):
             elif block.info == ["python"]:
                 script.write(f"save_program {block.code.split()[1]}\n")
 
-    package = sandbox.directory("package")
-    (package / "ferrokeeper").mkdir()
-    shutil.copy(ROOT / "docker/helm/alerts.yml", package / "ferrokeeper")
-
     # The tests' own `python3` has Kazoo.
     path = os.pathsep.join([str(Path(sys.executable).parent), operator_env["PATH"]])
     env = operator_env | {"PATH": path, "JAVA_TOOL_OPTIONS": " ".join(java.SHORT_JVM), "no_proxy": "*"}
-    sandbox.run([*UNSHARE, Path(__file__).with_name("walk.sh"), package], env=env, input="yes\n")
+    sandbox.run([*UNSHARE, Path(__file__).with_name("walk.sh")], env=env, input="yes\n")
     recorder.compare()

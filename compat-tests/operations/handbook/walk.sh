@@ -1,13 +1,12 @@
 #!/usr/bin/env bash
-# walk.sh PACKAGE: runs the script `walk` of the working directory, in new network, mount and PID namespaces. The script
-# has the programs of the directory `programs`, and sees the files of the directory PACKAGE in /usr/share.
+# walk.sh: runs the script `walk` of the working directory, in new network, mount and PID namespaces. The script
+# has the programs of the directory `programs`.
 #
 # The script works in a tmpfs, so that neither a slow disk nor a full one changes what the commands print. The processes
 # that the script starts end with this one.
 set -eu
 sandbox=$PWD
 ip link set lo up
-mount -t overlay overlay -o "lowerdir=$1:/usr/share" /usr/share
 mkdir tmpfs
 mount -t tmpfs -o size=100g none tmpfs
 cd tmpfs

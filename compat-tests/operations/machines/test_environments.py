@@ -25,6 +25,6 @@ def test_ensemble_keeps_its_data(sandbox, name):
 
 
 def test_handbook_lists_these_environments():
-    page = (ROOT / "src/handbook/operations.md").read_text()
+    page = (ROOT / "src/handbook/requirements.md").read_text()
     rows = page.partition("| Environment |")[2].partition("\n\n")[0].splitlines()[2:]
     assert [row.split("|")[1].strip() for row in rows] == list(ENVIRONMENTS)

@@ -1,4 +1,4 @@
-"""What operators do to ZooKeeper's files and members: the handbook's table under "Routine practice".
+"""What operators do to ZooKeeper's files and members: the handbook's table under "Copy, move or delete files".
 
 Each row is played with Java and with Ferrokeeper. Both must serve in the end, and Ferrokeeper must have every znode that
 Java has. Where a row says `start_as_advised`, Ferrokeeper may first need the one command that its own message names.
@@ -576,5 +576,5 @@ def test_never_worse_than_java(sandbox, play, keeps):
 
 @pytest.mark.standard
 def test_handbook_has_the_same_rows():
-    section = (HANDBOOK / "recovery.md").read_text().split("\n## Routine practice\n")[1].split("\n## ")[0]
+    section = (HANDBOOK / "data-files.md").read_text().split("\n## Copy, move or delete files\n")[1].split("\n## ")[0]
     assert re.findall(r"^\| (.*?) \|", section, re.M)[1:] == list(PRACTICES)

@@ -90,8 +90,10 @@ def release(sandbox, cluster):
 
 
 def commands(heading):
-    """The shell blocks below a heading of containers.md. The node already has the image."""
-    section = (HANDBOOK / "containers.md").read_text().split(f"# {heading}\n")[1].split("\n#")[0]
+    """The shell blocks below a heading of the pages on Kubernetes. The node already has the image."""
+    pages = "".join(page.read_text() for page in HANDBOOK.glob("kubernetes*.md"))
+    _, below = pages.split(f"# {heading}\n")
+    section = below.split("\n#")[0]
     section = re.sub(r"(?m)^docker build .*\n", "", section).replace("REGISTRY", REGISTRY).replace("CHART", '"$CHART"')
     return [textwrap.dedent(code).strip() for code in re.findall(r"(?s)```sh\n(.*?)```", section)]
 
@@ -102,7 +104,7 @@ def follow(release, heading):
 
 
 def in_restore_pod(release, script):
-    start, _ = commands("Restore a subtree")
+    start, _ = commands("Restore a subtree from the backup")
     release.shell(start, input=f"set -e\n{script}\n")
     release.kubectl("delete", "job", "restore")
 
@@ -130,7 +132,7 @@ def test_killed_container_fails_its_test(cluster):
 
 
 def test_grows_and_shrinks(release):
-    with_helm, _ = commands("Kubernetes")
+    with_helm, _ = commands("Install the Helm chart")
     release.shell(with_helm)
     release.wait_size(3)
     original, witness = release.containers(), Witness(release)
@@ -178,7 +180,7 @@ def test_installs_from_a_clone(release):
 
 def test_ten_rollouts(release, record_property):
     """A member that waits for the DNS cache closes its connections, which it holds during a hand-over."""
-    _, without_helm = commands("Kubernetes")
+    _, without_helm = commands("Install the Helm chart")
     release.shell(without_helm)
     release.wait_size(3)
     witness = Witness(release)
@@ -249,7 +251,7 @@ def test_pods_are_ready_beside_one_that_is_down_and_after_a_restart_of_all(relea
 
 def test_connect_string_of_the_solr_cloud_reaches_every_pod(release):
     """Neither Solr nor its operator runs here. Solr's status page sends these commands."""
-    [example] = [block for block in blocks(HANDBOOK / "containers.md") if "kind: SolrCloud" in block.code]
+    [example] = [block for block in blocks(HANDBOOK / "kubernetes.md") if "kind: SolrCloud" in block.code]
     servers = re.search(r"internalConnectionString: (\S+)", example.code)[1].split(",")
     release.install(3)
     assert len(set(servers)) == 3
@@ -309,12 +311,12 @@ def test_backup_restores_a_subtree_and_fills_a_new_installation(sandbox, cluster
     release.install(1, backup={"suspend": True})
     witness = Witness(release)
     release.exec("zk-0", "zkCli.sh", "create", "/kafka", "kept")
-    follow(release, "Back up")
+    follow(release, "Enable the backup job")
     release.finish_job("first")
     moment = release.exec("zk-0", "sh", "-c", "date -u +%FT%TZ; sleep 1")
     release.exec("zk-0", "zkCli.sh", "delete", "/kafka")
 
-    _, restore = commands("Restore a subtree")
+    _, restore = commands("Restore a subtree from the backup")
     in_restore_pod(release, restore.replace("15m", moment))
     assert release.exec("zk-0", "zkCli.sh", "get", "/kafka").endswith("kept")
     witness.check()
@@ -530,7 +532,7 @@ def test_pod_and_job_say_what_to_set_if_the_certificate_is_only_for_servers(sand
         release,
         "if ensemble.sh admin backup /backup/data 2> /tmp/log; then exit 1; fi; grep a-pod-or-job-cannot-use-tls /tmp/log",
     )
-    release.exec("zk-0", "ferrokeeper", "help", "containers", "a-pod-or-job-cannot-use-tls")
+    release.exec("zk-0", "ferrokeeper", "help", "kubernetes-security", "a-pod-or-job-cannot-use-tls")
     release.install(1, tls={"client": client | {"auth": "want"}})
     # The first attempt may find the pod's former address in the DNS cache.
     release.failing_jobs = ("by-hand",)

@@ -62,7 +62,7 @@ def test_session_key_is_set_only_when_asked(sandbox):
     for values in ({}, {"auth": accounts, "tls": {"client": {"enabled": True, "existingSecret": "tls"}}}):
         assert "sessionkey" not in render(sandbox, values).lower()
 
-    section = [block for block in blocks(HANDBOOK / "containers.md") if block.section == "use-a-session-key"]
+    section = [block for block in blocks(HANDBOOK / "kubernetes-security.md") if block.section == "use-a-session-key"]
     file = sandbox.path / "values.yaml"
     file.write_text(section[-1].code)
     first = render(sandbox, {}, f"--values={file}")

@@ -19,7 +19,8 @@ NO_REGISTRY = {
 
 
 def example(language, image):
-    section = [block for block in blocks(HANDBOOK / "containers.md") if block.section == "testcontainers"]
+    page = blocks(HANDBOOK / "development.md")
+    section = [block for block in page if block.section == "start-a-server-with-testcontainers"]
     [code] = [block.code for block in section if block.info == [language]]
     assert code.count('"ferrokeeper"') == 1
     return code.replace('"ferrokeeper"', f'"{image}"')

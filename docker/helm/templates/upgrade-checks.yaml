@@ -25,7 +25,7 @@
 
 {{- /* A single pod has nobody to reject. If a pod is not ready, the upgrade may be the repair. */}}
 {{- if and (gt $ready 1) (eq $ready (dig "spec" "replicas" 0 $running | int)) }}
-{{- $advice := ", because old and new pods would reject each other: see `ferrokeeper help containers change-the-security-between-members`" }}
+{{- $advice := ", because old and new pods would reject each other: see `ferrokeeper help kubernetes-security change-the-security-between-members`" }}
 {{- $variables := dict }}
 {{- range (first $running.spec.template.spec.containers).env }}{{ $_ := set $variables .name (.value | default "") }}{{ end }}
 {{- $new := .Values.auth.quorum }}

@@ -13,7 +13,7 @@ use crate::four_letter;
 /// What NO_AUTH means for a reconfiguration, a hand-over or a drain.
 pub const NO_RIGHT: &str = "this command needs the right to write /zookeeper/config, which by default only a super \
     user has (tools: --auth digest:super:PASSWORD). If you gave a password, it is wrong, or the member runs without \
-    its superDigest. To set up a super user, see `ferrokeeper help security administrator-access`";
+    its superDigest. To set up a super user, see `ferrokeeper help super-user set-up-a-super-user`";
 
 /// The lists of a reconfig request.
 #[derive(Clone, Copy, Default)]

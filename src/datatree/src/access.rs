@@ -47,13 +47,13 @@ pub enum Forbidden {
 /// Explains [`Forbidden::ProtectedZnodes`].
 pub const NEEDS_SUPER_USER: &str = "this command covers all data, and ACLs protect znodes here, or did so recently. \
     Use the super user (--auth digest:super:PASSWORD, or the header Authorization: digest super:PASSWORD), and see \
-    `ferrokeeper help security administrator-access`";
+    `ferrokeeper help super-user set-up-a-super-user`";
 
 /// Explains [`Forbidden::ProtectedLog`]. A refusal travels as text alone, so `ferrokeeper backup`
 /// compares a refusal with this constant to tell that a password is not the super user's. With a
 /// server that has another wording, the command shows the server's text instead.
 pub const LOG_NEEDS_SUPER_USER: &str = "only the super user may read the log, which has all earlier values of all \
-    znodes. Pass --auth digest:super:PASSWORD (see `ferrokeeper help security administrator-access`), or back up on the \
+    znodes. Pass --auth digest:super:PASSWORD (see `ferrokeeper help super-user set-up-a-super-user`), or back up on the \
     server's machine, with `ferrokeeper backup zoo.cfg DIR`";
 
 /// A client's identities, with the providers that check those against ACLs.

@@ -1,10 +1,11 @@
 //! `ferrokeeper help`: finds a command, or a page, section or setting of the handbook, and shows
 //! the text.
 
+use std::collections::BTreeSet;
 use std::io::{self, IsTerminal, Write};
 
 use client::shell::{self, pager};
-use handbook::{PAGES, Page, anchor_of, wrap};
+use handbook::{Moved, PAGES, Page, anchor_of, wrap};
 
 use crate::cli::{self, Stop};
 
@@ -58,8 +59,19 @@ pub(crate) fn find(words: &[String], width: usize) -> Result<String, Stop> {
         return Ok(wrapped(&text, width));
     }
 
+    let section = rest.join(" ");
+    if let Some(text) = in_page(first, &section, width) {
+        return Ok(text);
+    }
     if let Some(page) = Page::find(first) {
-        return in_page(page, &rest.join(" "), width);
+        // A heading can begin with the name of a page, as "TLS for clients" does.
+        return by_heading(&topic, width).ok_or_else(|| {
+            Stop::invalid(format!(
+                "the page {} has no section {section}. The sections are:\n  {}",
+                page.name,
+                page.anchors().join("\n  ")
+            ))
+        });
     }
 
     let setting = Page::find("settings").and_then(|page| page.setting(&topic, width));
@@ -73,29 +85,46 @@ pub(crate) fn find(words: &[String], width: usize) -> Result<String, Stop> {
     })
 }
 
-fn in_page(page: &Page, section: &str, width: usize) -> Result<String, Stop> {
-    if section.is_empty() {
-        return Ok(page.text(width));
-    }
-    page.section(section, width).ok_or_else(|| {
-        Stop::invalid(format!(
-            "the page {} has no section {section}. The sections are:\n  {}",
-            page.name,
-            page.anchors().join("\n  ")
-        ))
+/// A page or one of its sections, by its present or its former name.
+fn in_page(page: &str, section: &str, width: usize) -> Option<String> {
+    let present = Page::find(page).and_then(|page| page.section(section, width));
+    present.or_else(|| {
+        let anchor = anchor_of(section);
+        let moved =
+            Moved::all().find(|moved| moved.old_page == page && moved.old_anchor == anchor)?;
+        moved.page.section(moved.anchor, width)
     })
 }
 
-/// The section with this heading, or else the first with these words in its heading. Lists the
-/// others.
+/// The section with this heading, or else the first with these words in its heading. Former
+/// headings count too, after the present ones. Lists the other sections that match.
 fn by_heading(topic: &str, width: usize) -> Option<String> {
     let wanted = anchor_of(match topic {
         "rollback" | "roll back" => "Back to ZooKeeper",
         other => other,
     });
     let has_words = |anchor: &str| format!("-{anchor}-").contains(&format!("-{wanted}-"));
-    let mut found = Vec::from_iter(sections().filter(|(_, anchor)| has_words(anchor)));
-    found.sort_by_key(|(_, anchor)| *anchor != wanted);
+
+    // "AdminServer" and "lost quorum" are the names of pages, written as headings.
+    let whole_page = Page::find(&wanted).map(|page| (wanted.clone(), page, String::new()));
+    let present = sections().map(|(page, anchor)| (anchor.clone(), page, anchor));
+    let former = Moved::all()
+        .filter(|moved| !moved.old_anchor.is_empty())
+        .map(|moved| {
+            (
+                moved.old_anchor.to_owned(),
+                moved.page,
+                moved.anchor.to_owned(),
+            )
+        });
+    let names = whole_page.into_iter().chain(present).chain(former);
+    let mut matches = Vec::from_iter(names.filter(|(name, ..)| has_words(name)));
+    matches.sort_by_key(|(name, ..)| *name != wanted);
+
+    let mut seen = BTreeSet::new();
+    let places = matches.into_iter().map(|(_, page, anchor)| (page, anchor));
+    let found =
+        Vec::from_iter(places.filter(|(page, anchor)| seen.insert((page.name, anchor.clone()))));
     let ((page, anchor), others) = found.split_first()?;
 
     let mut text = page.section(anchor, width)?;
@@ -122,8 +151,10 @@ fn sections() -> impl Iterator<Item = (&'static Page, String)> {
 }
 
 fn references(sections: &[(&Page, String)]) -> String {
-    let line =
-        |(page, anchor): &(&Page, String)| format!("\n  ferrokeeper help {} {anchor}", page.name);
+    let line = |(page, anchor): &(&Page, String)| {
+        let line = format!("\n  ferrokeeper help {} {anchor}", page.name);
+        line.trim_end().to_owned()
+    };
     sections.iter().map(line).collect()
 }
 
@@ -157,12 +188,11 @@ mod tests {
             ("cli", "Usage: ferrokeeper cli"),
             ("ensemble move-leader", "Hand leadership over"),
             ("drain", "Move leadership and clients"),
-            ("recovery lost quorum", "## Lost quorum\n"),
-            ("lost quorum", "## Lost quorum\n"),
-            ("tls", "## TLS\n"),
-            ("upgrade", "## Upgrade\n"),
-            ("kubernetes", "## Kubernetes\n"),
-            ("health", "## Health check\n"),
+            ("change-members add a member", "## Add a member\n"),
+            ("add a member", "## Add a member\n"),
+            ("standby", "## Set up the standby site\n"),
+            ("tls", "# Manage TLS certificates\n"),
+            ("tls for clients", "## TLS for clients\n"),
             ("slow_disk", "### slow_disk\n"),
             ("maxClientCnxns", "  * `maxClientCnxns`"),
             ("zookeeper.forcesync", "  * `forceSync`"),
@@ -172,9 +202,9 @@ mod tests {
             assert!(text.starts_with(beginning), "{topic}: {text}");
         }
         assert!(
-            help("tls")
+            help("standby")
                 .unwrap()
-                .contains("help security use-tls-between-members")
+                .contains("help standby-site fail-over-to-the-standby-site")
         );
         assert!(
             help("drain")
@@ -187,11 +217,31 @@ mod tests {
     }
 
     #[test]
+    fn former_names_lead_to_the_same_subject() {
+        for (topic, beginning) in [
+            ("recovery lost-quorum", "# Recover from a lost quorum"),
+            ("recovery Lost quorum", "# Recover from a lost quorum"),
+            ("lost quorum", "# Recover from a lost quorum"),
+            ("who-may-stop", "## Check whether a member may stop\n"),
+            ("restore a subtree", "## Restore a subtree\n"),
+            ("containers restore-a-subtree", "## Restore a subtree from"),
+            ("containers a-job-cannot-use-tls", "## A pod or job cannot"),
+            ("operations install", "# Install on"),
+            ("first-ensemble", "## Set up an ensemble\n"),
+            ("AdminServer", "# The AdminServer\n"),
+            ("rollback", "# Go back to ZooKeeper\n"),
+        ] {
+            let text = help(topic).unwrap();
+            assert!(text.starts_with(beginning), "{topic}: {text}");
+        }
+    }
+
+    #[test]
     fn unknown_topics_get_a_suggestion() {
         for (topic, advice) in [
             ("statsu", "Did you mean stat"),
             ("migratoin", "Did you mean migration?"),
-            ("recovery quorum", "\n  lost-quorum\n"),
+            ("sizing ram", "\n  memory\n"),
         ] {
             let stop = help(topic).unwrap_err();
             assert!(

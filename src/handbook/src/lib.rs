@@ -15,10 +15,16 @@ macro_rules! pages {
 /// If several pages have a heading, `help` shows that of the first page. `SUMMARY.md` has the order
 /// for readers.
 pub const PAGES: &[Page] = pages!(
-    "troubleshooting" "alarms" "operations" "install" "recovery" "backups" "sizing" "failover" "monitoring" "tools"
-    "security" "containers" "migration" "development" "compatibility" "settings" "performance" "versions" "changelog"
-    "concepts" "checklist" "recipes" "known-issues" "testing" "clickhouse" "incidents" "releasing" "quick-start"
-    "rehearse-migration" "first-ensemble" "undo-deleteall" "lost-majority" "replace-disk"
+    "troubleshooting" "alarms" "operations" "rolling-restart" "reload-settings" "move-clients"
+    "change-members" "standby-site" "requirements" "install" "upgrade" "recovery" "restore-subtree"
+    "lost-member" "lost-quorum" "restore-backup" "corrupted-data" "two-histories" "data-files"
+    "backups" "manual-backups" "sizing" "resources" "failover" "health" "monitoring" "metrics"
+    "adminserver" "tools" "security" "secure-clients" "quotas" "super-user" "session-keys" "tls"
+    "sasl" "containers" "kubernetes" "kubernetes-security" "kubernetes-backups"
+    "kubernetes-recovery" "migration" "back-to-zookeeper" "development" "compatibility" "settings"
+    "performance" "versions" "changelog" "concepts" "checklist" "recipes" "known-issues" "testing"
+    "clickhouse" "quick-start" "rehearse-migration" "undo-deleteall" "lost-majority" "replace-disk"
+    "differences"
 );
 
 /// The indentation of a wrapped line whose last column is too narrow.
@@ -29,6 +35,39 @@ const OUTPUT_FENCE: &str = "```text output";
 pub struct Page {
     pub name: &'static str,
     markdown: &'static str,
+}
+
+/// A former name of a page or a section, and where its subject is now. An empty anchor stands for
+/// the whole page.
+pub struct Moved {
+    pub old_page: &'static str,
+    pub old_anchor: &'static str,
+    pub page: &'static Page,
+    pub anchor: &'static str,
+}
+
+impl Moved {
+    /// The entries of `moved.txt`, in the order of that file.
+    pub fn all() -> impl Iterator<Item = Moved> {
+        Self::lines().filter_map(Self::parse)
+    }
+
+    fn lines() -> impl Iterator<Item = &'static str> {
+        let lines = include_str!("../moved.txt").lines();
+        lines.filter(|line| !line.starts_with('#'))
+    }
+
+    fn parse(line: &'static str) -> Option<Moved> {
+        let split = |name: &'static str| name.split_once(' ').unwrap_or((name, ""));
+        let (old, new) = line.split_once(" -> ")?;
+        let ((old_page, old_anchor), (page, anchor)) = (split(old), split(new));
+        Some(Moved {
+            old_page,
+            old_anchor,
+            page: Page::find(page)?,
+            anchor,
+        })
+    }
 }
 
 enum Line {
@@ -53,8 +92,13 @@ impl Page {
         self.render(self.lines(), width)
     }
 
-    /// One section with its subsections. `name` is the heading, or the heading's anchor.
+    /// One section with its subsections. `name` is the heading, or the heading's anchor. An empty
+    /// name stands for the whole page.
     pub fn section(&self, name: &str, width: usize) -> Option<String> {
+        if name.is_empty() {
+            return Some(self.text(width));
+        }
+
         let wanted = anchor_of(name);
         let mut lines = self.lines();
         let (top, heading) = lines.find_map(|(kind, text)| match kind {
@@ -136,7 +180,7 @@ impl Page {
         rendered.join("\n").trim_end().to_owned()
     }
 
-    /// Turns `[text](recovery.md#lost-quorum)` into `text (help recovery lost-quorum)`.
+    /// Turns `[text](sizing.md#memory)` into `text (help sizing memory)`.
     fn spell_out_links(&self, mut rest: &str) -> String {
         let mut line = String::new();
         while let Some((before, after)) = rest.split_once("](")
@@ -252,7 +296,7 @@ mod tests {
     const PAGE: Page = Page {
         name: "sample",
         markdown: "<!-- generated -->\n# Title\n## Is it up?\n```sh\n# a comment [a](b)\n```\n### Details\nmore\n\n\
-                   ## Links\n[x] [a](#is-it-up), [b](alarms.md), [c](recovery.md#lost-quorum), [d](../../README.md).\n",
+                   ## Links\n[x] [a](#is-it-up), [b](alarms.md), [c](sizing.md#memory), [d](../../README.md).\n",
     };
 
     #[test]
@@ -278,7 +322,7 @@ mod tests {
     fn links_become_help_commands() {
         assert_eq!(
             PAGE.section("links", 120).unwrap(),
-            "## Links\n[x] a (help sample is-it-up), b (help alarms), c (help recovery lost-quorum), d (README.md)."
+            "## Links\n[x] a (help sample is-it-up), b (help alarms), c (help sizing memory), d (README.md)."
         );
     }
 
@@ -320,6 +364,24 @@ mod tests {
         assert_eq!(summary.matches(".md)").count(), PAGES.len());
         for Page { name, .. } in PAGES {
             assert!(summary.contains(&format!("({name}.md)")), "{name}");
+        }
+    }
+
+    #[test]
+    fn every_former_name_leads_to_an_existing_place() {
+        for line in Moved::lines() {
+            let moved = Moved::parse(line);
+            let text = moved.and_then(|moved| moved.page.section(moved.anchor, 120));
+            assert!(text.is_some(), "{line}");
+        }
+    }
+
+    #[test]
+    fn no_former_name_is_in_use_again() {
+        for moved in Moved::all() {
+            let page = Page::find(moved.old_page);
+            let text = page.and_then(|page| page.section(moved.old_anchor, 120));
+            assert!(text.is_none(), "{} {}", moved.old_page, moved.old_anchor);
         }
     }
 

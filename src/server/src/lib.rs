@@ -65,7 +65,7 @@ pub fn run(
     signals::ignore_until_started();
     sasl::select_krb5_conf(&config.sasl.kerberos);
     if let Some(weaknesses) = platform::WEAKNESSES {
-        tracing::warn!("{weaknesses}. See `ferrokeeper help development`");
+        tracing::warn!("{weaknesses}. See `ferrokeeper help requirements`");
     }
 
     if data::has_other_voter(config)

@@ -165,7 +165,7 @@ const EXIT_DISK_FAILED: i32 = 10;
 const ADVICE: &str = "Check the disk, and that the volumes of dataDir and dataLogDir are mounted. If you have changed \
     dataLogDir, move the logs in `version-2` from the old one to the new one. Otherwise `ferrokeeper recover zoo.cfg` \
     shows what can be read, and offers to continue from there. For a container, run that with `--volumes-from`: see \
-    `ferrokeeper help containers recover-a-container`. See `ferrokeeper help recovery corrupted-data`.";
+    `ferrokeeper help containers recover-a-container`. See `ferrokeeper help corrupted-data`.";
 
 /// Failures of the machine, which RocksDB may quote in an error of the kind "Corruption".
 const NOT_DAMAGE: [&str; 6] = [

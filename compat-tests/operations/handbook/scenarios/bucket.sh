@@ -107,14 +107,14 @@ for host in zk1 zk2 zk3; do wipe $host; done
 install_job
 on_s3 lsl | sort > objects-before
 
-record backups restore-from-the-bucket download
+record restore-backup restore-from-the-bucket download
 tar -x -f configuration.tar
 set -- backups/*
 [ $# = 2 ]
 backup=$1
-follow backups restore-from-the-bucket copy
-follow recovery restore-an-ensemble
-follow recovery lost-quorum
+follow restore-backup restore-from-the-bucket copy
+follow restore-backup restore-an-ensemble
+follow lost-quorum continue-from-a-survivor
 expect_value /solr/1 latest zk1 zk2 zk3
 expect_value /solr/200 secret-value zk1 zk2 zk3
 

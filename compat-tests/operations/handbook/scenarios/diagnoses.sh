@@ -81,8 +81,8 @@ record troubleshooting why-did-a-session-end history
 
 crash zk2
 until { ferrokeeper ensemble || true; } | grep '^DEGRADED  2 of 3'; do sleep 0.05; done
-record troubleshooting troubleshooting fails
-record monitoring who-may-stop fails
+record troubleshooting troubleshoot fails
+record health check-whether-a-member-may-stop fails
 
 # An application leaks znodes, and stores a large one.
 application zk4 zk1 carol leak

@@ -1,13 +1,13 @@
 # shellcheck shell=bash
-export HOME=$SITE
-follow first-ensemble 2-make-the-certificates-and-secrets
-ln -s "$SITE/procedures" .
+follow install set-up-an-ensemble
+cli zk1 create /app data
+follow install set-up-an-ensemble protect
+expect_value /app data zk1 zk2 zk3
 
-# These machines have no user for the service.
-sed -i 's/-o ferrokeeper/-o root/' "procedures/first-ensemble set-up-three-hosts"
-follow first-ensemble set-up-three-hosts
-ferrokeeper create /shop 8
-[ "$(ferrokeeper get /shop --server zk3:2182)" = 8 ]
-fails env -u FERROKEEPER_CERT ferrokeeper get /shop 2> refusal
-grep 'the server requires a client certificate' refusal
-fails listens zk1 2181
+# Two members lose their volumes while the third is down. They must not take themselves for a new ensemble.
+crash zk1 zk2 zk3
+for host in zk2 zk3; do
+  rm -r "$host"/data/{ferrokeeper,version-2}
+  ssh "$host" systemctl start
+  until grep 'no local data.*not voting until synchronised' "$host.log"; do sleep 0.1; done
+done

@@ -112,7 +112,7 @@ grep "$candidate" transactions
 grep -v "$candidate" transactions | fails grep expireSession
 
 # One application's leak does not keep the other from taking its lock.
-follow security set-quotas
+follow quotas set-quotas
 for bytes in 500000 0; do
   FERROKEEPER_SERVER=$FERROKEEPER_SERVER/billing ZK_USER=billing ZK_PROTECT=1 PYTHONPATH=$PYTHONPATH:secure \
     "$PYTHON" -m operations.handbook.leak $bytes
@@ -132,7 +132,7 @@ breaches > found
 [ "$(cat found)" = "" ]
 grep 'refusing a client without the required login: 10.77.0.1:' zk1.log
 
-follow security set-quotas undo
+follow quotas set-quotas undo
 follow security close-the-plaintext-port undo
 deploy secure 2182
 follow security protect-the-znodes undo

@@ -6,4 +6,4 @@ for path in /orders/{config,locks/a,locks/b} /billing/config; do
   head -c 2000 /dev/zero | ferrokeeper create --parents "$path" -
 done
 settle zk1 zk2 zk3
-record security set-quotas
+record quotas set-quotas

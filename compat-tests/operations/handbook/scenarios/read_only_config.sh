@@ -8,7 +8,7 @@ cli zk1 create /app data
 ferrokeeper ensemble remove 2
 ssh zk2 systemctl stop
 prepare 4
-follow operations add-a-member
+follow change-members add-a-member
 expect_voters 1 3 4
 
 # The leader is not in the zoo.cfg that the replacement gets.
@@ -18,7 +18,7 @@ wipe zk3
 prepare 3
 fails grep zk4 zk3/etc/zoo.cfg
 grep zk4 zk3/data/members.dynamic.*
-follow operations replace-a-member
+follow change-members replace-a-member
 expect_value /app data zk1 zk3 zk4
 
 # The list in force dies with the disk, and zoo.cfg is still outdated. zk2 is no member any more.

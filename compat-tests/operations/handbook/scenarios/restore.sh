@@ -3,7 +3,7 @@
 set_up
 cli zk1 create /solr old
 settle zk1 zk2 zk3
-record backups back-up-by-hand
+record manual-backups back-up-over-the-network
 
 cli zk1 create -p /kafka/brokers/1 broker
 # The time has whole seconds.
@@ -13,7 +13,7 @@ sleep 1
 cli zk1 deleteall /kafka
 cli zk1 set /solr new
 settle zk1 zk2 zk3
-record recovery restore-a-subtree
+record restore-subtree restore-a-subtree
 expect_value /kafka/brokers/1 broker zk1
 expect_value /solr new zk1
 # Only now does the backup learn of the subtree.
@@ -24,7 +24,7 @@ ferrokeeper tree dump /kafka --from /var/backups/ferrokeeper --time "$when" | gr
 expect_value /solr new zk2 zk3
 ferrokeeper backup /var/backups/ferrokeeper
 cli zk1 set /solr ruined
-record recovery restore-an-ensemble
-follow recovery lost-quorum
+record restore-backup restore-an-ensemble
+follow lost-quorum continue-from-a-survivor
 expect_value /solr new zk1 zk2 zk3
 [ "$kind" != flags ] || expect_value /expiring data zk1 zk2 zk3

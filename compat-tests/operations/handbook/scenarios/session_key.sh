@@ -20,11 +20,11 @@ holder_writes() {
   fails grep 'wrong password' zk{1..3}.log
 }
 # That is what the page's pause waits for.
-sed -i 's/sleep 40/holder_writes/' "procedures/security change-the-session-key"
+sed -i 's/sleep 40/holder_writes/' "procedures/session-keys change-the-session-key"
 
 export old=zookeeper
 for new in /etc/ferrokeeper/{first,second}.key zookeeper; do
-  follow security change-the-session-key
+  follow session-keys change-the-session-key
   holder_writes
   [ "$(grep sessionKey zk3/etc/zoo.cfg)" = "sessionKey.issue=$new" ]
   old=$new

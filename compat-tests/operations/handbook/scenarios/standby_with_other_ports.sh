@@ -12,11 +12,11 @@ crash zk1 zk2 zk3
 while ferrokeeper status zk4:2182; do sleep 0.05; done
 export FERROKEEPER_SERVER=zk4:2182
 first=zk4 others='' options="--voters 4" port=2182
-follow recovery lost-quorum
+follow lost-quorum continue-from-a-survivor
 cli zk4 create /app data
 
-follow recovery bring-a-server-back ports
-follow recovery bring-a-server-back
+follow lost-quorum bring-a-server-back ports
+follow lost-quorum bring-a-server-back
 [ "$(client_ports zk1)" = "$ports_before" ]
 port=2181
 expect_voters 1 4

@@ -16,14 +16,14 @@ crash zk1 zk2 zk3
 for host in zk4 zk5 zk6; do
   while ferrokeeper status "$host:$port"; do sleep 0.05; done
 done
-follow recovery fail-over-to-the-standby-site
-follow recovery lost-quorum
+follow standby-site fail-over-to-the-standby-site
+follow lost-quorum continue-from-a-survivor
 cli zk4 set /app later
 
 sed -i '/^server\.[2-6]=/d' zk1/etc/zoo.cfg
 grep '^server\.' zk4/etc/zoo.cfg >> zk1/etc/zoo.cfg
-follow recovery bring-a-server-back-without-reconfiguration decide
+follow lost-quorum bring-a-server-back-without-reconfiguration decide
 ferrokeeper status "zk4:$port" | grep 'Mode: leader'
-follow recovery bring-a-server-back-without-reconfiguration
+follow lost-quorum bring-a-server-back-without-reconfiguration
 ferrokeeper ensemble --wait 5m | grep '4 of 4 voters serve'
 expect_value /app later zk1

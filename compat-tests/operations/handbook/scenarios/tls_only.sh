@@ -9,7 +9,7 @@ application zk5 zk1 alice watch
 record security move-the-clients
 end_applications alice
 prepare 4
-follow operations add-a-member
+follow change-members add-a-member
 ferrokeeper ensemble --wait 5m | grep 'server 4: a plaintext port is open'
 
 export ids="1 2 3 4"

@@ -28,15 +28,15 @@ set_up
 cli zk1 create /app first
 
 part_histories
-record recovery lost-member
+record lost-member let-the-member-join-another
 expect_value /app new zk1 zk2 zk3
 
 part_histories
-follow recovery two-histories decide
+follow two-histories choose-a-history decide
 # shellcheck disable=SC2034 # The page uses it.
 options="--voters 3"
-follow recovery two-histories > dry-run
+follow two-histories choose-a-history > dry-run
 [ "$(grep -o '^  server\..' dry-run)" = "  server.3" ]
-follow recovery two-histories decide
-follow recovery lost-quorum
+follow two-histories choose-a-history decide
+follow lost-quorum continue-from-a-survivor
 expect_value /app old zk1 zk2 zk3

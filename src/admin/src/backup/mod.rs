@@ -165,8 +165,8 @@ impl Backup {
     pub fn restore_refusal(&self) -> Option<&'static str> {
         self.config.is_distributed().then_some(
             "a snapshot cannot be restored on a single member of an ensemble: stop all members, empty version-2 on each, \
-             put the snapshot there, and start them. See `ferrokeeper help recovery routine-practice`. For a backup of \
-             Ferrokeeper, see `ferrokeeper help recovery restore-an-ensemble`",
+             put the snapshot there, and start them. See `ferrokeeper help data-files copy-move-or-delete-files`. For a backup of \
+             Ferrokeeper, see `ferrokeeper help restore-backup restore-an-ensemble`",
         )
     }
 

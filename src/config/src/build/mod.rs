@@ -282,7 +282,7 @@ fn report_precedence(
         let text = format!(
             "using the members in {in_force}, and not the other list in {zoo_cfg}. Put the present list there too, \
              because a new disk or Java would start from that file. To put the list of zoo.cfg in force instead, stop \
-             this server, check the client ports there, and delete members.dynamic.* in dataDir. See `ferrokeeper help operations \
+             this server, check the client ports there, and delete members.dynamic.* in dataDir. See `ferrokeeper help change-members \
              which-list-of-members-is-in-force`"
         );
         diagnostics.general(Impact::Warning, text);

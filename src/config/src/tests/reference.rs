@@ -14,14 +14,14 @@ const INTRODUCTION: &str = "\
 <!-- All but the meanings is generated: UPDATE_HANDBOOK=1 cargo test -p config reference -->
 # Settings
 
-These are all the settings of `zoo.cfg`. A [reload](operations.md#reload-settings) applies those marked (reload), and the
+These are all the settings of `zoo.cfg`. A [reload](reload-settings.md) applies those marked (reload), and the
 others need a restart. Check the file first: `ferrokeeper config check zoo.cfg`.
 
 Most settings also work as Java system properties, on the command line or in `JVMFLAGS`: `-Dzookeeper.NAME=VALUE`. The
 file takes precedence. Settings marked (file) work only in the file, and those marked (-D) are properties without the
 prefix `zookeeper.`.
 
-After a change of a setting marked (unverified), a member cannot tell whether it [may stop](monitoring.md#changed-files).
+After a change of a setting marked (unverified), a member cannot tell whether it [may stop](health.md#the-outlook-is-unknown-after-a-change).
 ";
 
 /// The defaults that the value which `build` passes to the reader would not explain.

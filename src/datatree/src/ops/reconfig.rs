@@ -183,7 +183,7 @@ fn next_members(
     let may_be_old = ctx.rules.extensions.may_have_java_members() && !last.has_secure_ports();
     if may_be_old && next.has_secure_ports() {
         let why = "a member may be ZooKeeper before 3.10, which cannot read a secure client port; \
-                   see ferrokeeper help operations";
+                   see ferrokeeper help change-members";
         return Err(Refused(ErrorCode::BAD_ARGUMENTS, why.to_owned()));
     }
 

@@ -324,7 +324,7 @@ impl Directories {
             lines.push(format!(
                 "warning: you have mounted a volume for the snapshots, but none for the transaction log. Removing \
                  this container loses its latest writes, unless the server has logged a final snapshot when it stopped. \
-                 Mount a volume at {}: see `ferrokeeper help recovery a-log-without-a-volume`",
+                 Mount a volume at {}: see `ferrokeeper help containers the-transaction-log-has-no-volume`",
                 self.log.path.display()
             ));
         } else if !self.data.is_on_user_volume {

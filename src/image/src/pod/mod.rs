@@ -352,7 +352,7 @@ impl ChartContainer {
                 _ if began.elapsed() > SHRINK_PATIENCE => bail!(
                     "the pods to be deleted may still be voters. Repair the ensemble with its {size} pods, and try \
                      again. To delete the pods anyway, pass --no-hooks to Helm: see \
-                     `ferrokeeper help containers scaling-down-fails`"
+                     `ferrokeeper help kubernetes scaling-down-fails`"
                 ),
                 Shrink::WaitForQuorum => {
                     log("waiting for a quorum, without which no member can leave")

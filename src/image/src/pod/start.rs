@@ -164,7 +164,7 @@ fn describe_wait(others: &[PodState]) -> String {
     format!(
         "this pod has no data, and waits for an ensemble. The other pods: {} new, {} unreachable, {} without a quorum. \
          If most volumes are lost, or the data comes from a single server, see \
-         `ferrokeeper help containers the-quorum-is-lost`",
+         `ferrokeeper help kubernetes-recovery the-quorum-is-lost`",
         count(PodState::New),
         count(PodState::Unreachable),
         count(PodState::WithoutQuorum),

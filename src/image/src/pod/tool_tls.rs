@@ -17,7 +17,7 @@ use crate::entry_point::write_secret;
 use crate::log;
 use crate::variables::Variables;
 
-const ADVICE: &str = "see `ferrokeeper help containers a-pod-or-job-cannot-use-tls`";
+const ADVICE: &str = "see `ferrokeeper help kubernetes-security a-pod-or-job-cannot-use-tls`";
 
 /// Writes the files that the client needs, and returns the client's flags.
 pub(super) fn client_flags(variables: &Variables) -> Result<String> {

@@ -26,7 +26,7 @@ use zab::{Peer, Write};
 const LOST_DATA: &str = "this member has lost its data, or has only an older copy, and does not vote until a leader has \
     brought it up to date. If there is no leader, start the other voters that have data. If they still elect none, stop \
     the member with the newest data, run `ferrokeeper ensemble recover zoo.cfg` there, and let the others join it. See \
-    `ferrokeeper help recovery lost-quorum`";
+    `ferrokeeper help lost-quorum`";
 
 /// The stores on disk, which a leader's snapshot may replace.
 pub struct Stores {
@@ -183,7 +183,7 @@ impl Records {
              voter has intact data, stop all members, run `ferrokeeper recover zoo.cfg` on each, and start them. If \
              the intact voters are behind, run `ferrokeeper ensemble recover zoo.cfg` on the member with the newest \
              data instead, and let the others join it. To start over without data, add --empty to `recover` on all members. \
-             See `ferrokeeper help recovery corrupted-data`"
+             See `ferrokeeper help corrupted-data`"
         ))
     }
 }
@@ -194,6 +194,6 @@ fn advice_after_join(source: ServerId) -> String {
         "this member waits for the data of server {source}, whose ensemble it has joined. Start server {source}, and \
          let the other members join it too. If a different server has the right data, stop this member, and run \
          `ferrokeeper ensemble recover zoo.cfg --join HOST`. To start anew without any data, run `ferrokeeper recover \
-         zoo.cfg --empty` on all members instead. See `ferrokeeper help recovery lost-quorum`"
+         zoo.cfg --empty` on all members instead. See `ferrokeeper help lost-quorum`"
     )
 }

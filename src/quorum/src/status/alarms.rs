@@ -48,7 +48,7 @@ impl Monitor {
             ),
             Foreign::Branch(fork) => format!(
                 "server {server} is on another branch of the history, as after a restore of only some members, so the \
-                 two ignore each other. {}. To choose one, see `ferrokeeper help recovery two-histories`",
+                 two ignore each other. {}. To choose one, see `ferrokeeper help two-histories`",
                 parting(fork)
             ),
         };
@@ -106,14 +106,14 @@ fn advice(own: EnsembleId, exclusion: &Exclusion, members: &Membership) -> Strin
             "this server has the data of ensemble {own}, and these voters have other data: {}. This server stays out \
              and keeps its data. Check the addresses and the data directories. If the other voters have the right \
              data, stop this server, run {}, and start the server again. If this server has the right data, stop the \
-             others, and follow `ferrokeeper help recovery lost-quorum` from here",
+             others, and follow `ferrokeeper help lost-quorum` from here",
             ServerId::list(servers.iter().copied()),
             join(servers.first())
         ),
         Exclusion::Forked(servers, fork) => format!(
             "these voters are on another branch of the history than this server, as after a restore of only some \
              members: {}. {}. This server stays out and keeps its data. To keep their data, stop this server, run {}, \
-             and start it. To keep this server's data, follow `ferrokeeper help recovery two-histories`",
+             and start it. To keep this server's data, follow `ferrokeeper help two-histories`",
             ServerId::list(servers.iter().copied()),
             parting(*fork),
             join(servers.first())
@@ -123,7 +123,7 @@ fn advice(own: EnsembleId, exclusion: &Exclusion, members: &Membership) -> Strin
              standalone run. This server keeps its data, and does not vote while it hears from server {server}. If \
              server {server} has the right data, stop this server, run {}, and start this server again. If server \
              {server} is a clone, was started by mistake, or belongs to a recovery that you give up, stop server \
-             {server} instead: see `ferrokeeper help recovery give-up-a-recovery`",
+             {server} instead: see `ferrokeeper help lost-quorum give-up-a-recovery`",
             join(Some(server))
         ),
     }

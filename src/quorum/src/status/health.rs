@@ -181,7 +181,7 @@ fn advice_after_recovery(peer: &Peer) -> Option<String> {
     peer.record().is_recovering.then(|| {
         format!(
             "the ensemble continues from this server's data, and waits for a quorum of the voters {}. On each other \
-             member run {}, and start it. See `ferrokeeper help recovery lost-quorum`",
+             member run {}, and start it. See `ferrokeeper help lost-quorum`",
             ServerId::list(peer.committed_config().voter_ids()),
             join_command(peer.own_line())
         )
@@ -192,7 +192,7 @@ fn advice_for_newcomer(voter: ServerId) -> String {
     format!(
         "the server is empty and has no quorum. It forms no new ensemble while server {voter}, which has data, responds. \
          To join that server, this one must list and reach the same members: stop the new members, and see \
-         `ferrokeeper help operations add-a-member`. To start an empty ensemble instead, create the file `initialize` \
+         `ferrokeeper help change-members add-a-member`. To start an empty ensemble instead, create the file `initialize` \
          in the dataLogDir of each new member, and restart them"
     )
 }

@@ -51,7 +51,7 @@ impl FileSystem {
         }
         if !effects.is_empty() {
             tracing::warn!(
-                "the file system of dataDir or dataLogDir is limited: {}. See `ferrokeeper help operations requirements`",
+                "the file system of dataDir or dataLogDir is limited: {}. See `ferrokeeper help requirements`",
                 effects.join("; ")
             );
         }

@@ -111,7 +111,7 @@ pub(crate) fn announce(reason: Reason, data_copy: &Path) {
         _ => "you delete it",
     };
     tracing::warn!(
-        "the previous data stays in {} until {end}. See `ferrokeeper help recovery quarantine`",
+        "the previous data stays in {} until {end}. See `ferrokeeper help data-files quarantine`",
         data_copy.display()
     );
 }

@@ -63,7 +63,7 @@ pub(crate) fn run(arguments: &RestoreArgs, environment: &Environment) -> Result<
     match stopped.and_then(|()| restore(&config, &arguments.from, target)) {
         Err(Error::Storage(StorageError::InUse { holder, .. })) => bail!(
             "this server is running ({holder}), and `restore` replaces all data of a stopped one. To bring znodes back \
-             into a running ensemble, see `ferrokeeper help recovery restore-a-subtree`"
+             into a running ensemble, see `ferrokeeper help restore-subtree`"
         ),
         restored => print_line(format!("restored: {}", restored?)),
     }

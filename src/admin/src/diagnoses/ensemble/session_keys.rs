@@ -11,7 +11,7 @@ use super::restarts::Outlook;
 use super::survey::{Member, Survey};
 use crate::report::key_fingerprints::KeyFingerprints;
 
-const HELP: &str = "(`ferrokeeper help security session-keys`)";
+const HELP: &str = "(`ferrokeeper help session-keys`)";
 
 impl Survey {
     /// A sentence for the verdict, if sessions expire now, or would in some member's restart.

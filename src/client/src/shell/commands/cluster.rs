@@ -125,7 +125,7 @@ pub(super) fn reconfig(call: &Call<'_>) -> Result<Value, Failed> {
 fn explained(call: &Call<'_>, change: Change<'_>, code: ErrorCode) -> Failed {
     let reason = || {
         if code == ErrorCode::RECONFIG_DISABLED && call.out.is_for_human() {
-            return Some("see `ferrokeeper help operations enable-reconfiguration`".to_owned());
+            return Some("see `ferrokeeper help change-members enable-reconfiguration`".to_owned());
         }
         if code == ErrorCode::CONNECTION_LOSS {
             return None;

@@ -33,7 +33,7 @@ Each run checks that the files of earlier runs exist and have their sizes. If on
 needs does not, the run takes a new snapshot. Only --verify finds changed bytes.
 
 Exit codes: 0 the backup can be restored up to the zxid that is printed,
-1 failed, 2 wrong arguments. See `ferrokeeper help backups`.";
+1 failed, 2 wrong arguments. See `ferrokeeper help manual-backups`.";
 
 #[derive(Debug, PartialEq, Args)]
 #[command(

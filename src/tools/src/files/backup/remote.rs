@@ -27,7 +27,7 @@ use crate::files::common::owner::as_root;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const NOT_SUPER_USER: &str = "a backup reads the log, and the given credentials are not the super user's. Check the \
-    password, and that this member has the superDigest: see `ferrokeeper help security administrator-access`";
+    password, and that this member has the superDigest: see `ferrokeeper help super-user set-up-a-super-user`";
 
 pub(super) struct RemoteServer {
     address: Address,

@@ -129,7 +129,7 @@ impl Founding<'_> {
             let join = join_command(self.members.servers.get(&survey.own.id));
             next += &format!(". Then run {join} on each other member, before it starts");
         }
-        Ok(next + ". See `ferrokeeper help recovery lost-quorum`")
+        Ok(next + ". See `ferrokeeper help lost-quorum`")
     }
 }
 

@@ -45,7 +45,7 @@ Examples:
   ferrokeeper ensemble recover zoo.cfg              on that survivor, here zk1. Then start it
   ferrokeeper ensemble recover zoo.cfg --join zk1   on each other member, or one with wrong data. Then start it
 
-See `ferrokeeper help recovery lost-quorum`.";
+See `ferrokeeper help lost-quorum`.";
 
 #[derive(Debug, PartialEq, Args)]
 #[command(after_help = AFTER_HELP)]

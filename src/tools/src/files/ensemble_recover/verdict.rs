@@ -219,7 +219,7 @@ pub(super) fn judge_join(own: &Member, source: &Member, is_forced: bool) -> Join
     } else if !source.list.servers.contains_key(&own.id) {
         JoinVerdict::Refuse(format!(
             "the ensemble of server {id} does not list this server. Leave this server off. Once that ensemble serves, \
-             follow `ferrokeeper help recovery bring-a-server-back`"
+             follow `ferrokeeper help lost-quorum bring-a-server-back`"
         ))
     } else if keeps_data {
         JoinVerdict::KeepData
@@ -260,7 +260,7 @@ fn likely_mistake(own: &Member, source: &Member) -> Option<String> {
     } else if !theirs.is_serving {
         Some(format!(
             "server {id} does not serve, and has not been recovered. Wait until it serves, or follow `ferrokeeper help \
-             recovery lost-quorum`. If it has the right data, and needs this server for its quorum, add --force"
+             lost-quorum`. If it has the right data, and needs this server for its quorum, add --force"
         ))
     } else if theirs.is_unused {
         Some(format!(
@@ -322,7 +322,7 @@ impl Survey {
         if let Some(Member { id, .. }) = self.survivors().find(|other| own.has_forked_from(other)) {
             return Some(format!(
                 "server {id} is running on another branch of the history, and may have writes that this server lacks. \
-                 To choose between the two, see `ferrokeeper help recovery two-histories`"
+                 To choose between the two, see `ferrokeeper help two-histories`"
             ));
         }
 

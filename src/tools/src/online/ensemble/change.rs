@@ -44,7 +44,7 @@ impl<'a> Ensemble<'a> {
         if survey.leader().is_none() {
             bail!(
                 "no leader was found, so nothing was changed. {} `ferrokeeper ensemble` shows the members; if a \
-                 majority is gone for good, see `ferrokeeper help recovery lost-quorum`",
+                 majority is gone for good, see `ferrokeeper help lost-quorum`",
                 escaped(&survey.verdict().summary)
             );
         }

@@ -123,7 +123,7 @@ fn objection(survey: &Survey, stopping: Option<ServerId>) -> Option<String> {
     if let Some(doubt) = restarts.doubts.get(&id) {
         return Some(format!(
             "it is unknown whether server {id} may stop: {doubt}. To go on deliberately, verify that yourself, and \
-             leave out --may-stop (`ferrokeeper help monitoring changed-files`)"
+             leave out --may-stop (`ferrokeeper help health the-outlook-is-unknown-after-a-change`)"
         ));
     }
 
@@ -446,7 +446,7 @@ fn notes(survey: &Survey) -> Vec<Note> {
     }
     for (id, doubt) in &restarts.doubts {
         let text = format!(
-            "the outcome of a restart is unknown: {doubt} (`ferrokeeper help monitoring changed-files`)"
+            "the outcome of a restart is unknown: {doubt} (`ferrokeeper help health the-outlook-is-unknown-after-a-change`)"
         );
         add("warning", format!("server {id}"), text);
     }
@@ -458,7 +458,7 @@ fn notes(survey: &Survey) -> Vec<Note> {
         ),
         (
             Outlook::Unchecked,
-            "a restart cannot be checked in advance, which is normal beside Java and for some observers (`ferrokeeper help monitoring who-may-stop`)",
+            "a restart cannot be checked in advance, which is normal beside Java and for some observers (`ferrokeeper help health check-whether-a-member-may-stop`)",
         ),
     ] {
         for id in restarts.with(outlook) {
@@ -479,7 +479,7 @@ fn notes(survey: &Survey) -> Vec<Note> {
         add("warning", "settings".to_owned(), text);
     }
     if let Some(imbalance) = Spread::of(survey).imbalance() {
-        let text = format!("{imbalance} (`ferrokeeper help operations rebalance-clients`)");
+        let text = format!("{imbalance} (`ferrokeeper help move-clients rebalance-clients`)");
         add("note", "clients".to_owned(), text);
     }
     for (address, why) in &survey.strays {

@@ -30,7 +30,7 @@ Without a command, finds all members from the one given, and shows their state. 
 quorum. MEMORY is the share of the limit for znodes, and DISK the free space. LAG counts transactions behind the leader.
 WRITE and FSYNC are the mean latencies of the last second that had any.
 MAY STOP lists the members whose files are in force or differ in a way that was checked, and that the others can spare.
-`ferrokeeper help monitoring` says what those checks cannot see.
+`ferrokeeper help health` says what those checks cannot see.
 
 Exit codes:
   0  healthy: every member serves, keeps up with the leader, and has no stalled disk or critical alarm;
