@@ -156,7 +156,8 @@ impl Connections {
         }
     }
 
-    /// Closes the connections whose watches keep all others from adding any.
+    /// Closes the connections with the most watch memory if the budget for watches is nearly used
+    /// up. That budget shrinks as the tree grows, so housekeeping calls this periodically.
     pub fn enforce_watch_budget(&self) {
         let evicted = self.watchers.lock().watches.to_evict();
         for (conn, bytes) in evicted {

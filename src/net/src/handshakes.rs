@@ -25,7 +25,7 @@ const SPARE_STEPS_MAX: usize = 8;
 /// peer.
 pub static OF_CLIENTS: LazyLock<FairSemaphore> = LazyLock::new(pool);
 /// Runs the handshake steps of members and HTTP, which must not queue behind thousands of clients.
-pub(super) static OF_OTHERS: LazyLock<FairSemaphore> = LazyLock::new(pool);
+pub(super) static OF_MEMBERS_AND_HTTP: LazyLock<FairSemaphore> = LazyLock::new(pool);
 
 fn pool() -> FairSemaphore {
     let half = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));

@@ -84,12 +84,14 @@ impl PeerStream {
         PeerStream(Arc::new(Inner { tcp, tls: None }))
     }
 
-    /// Does the server side of the TLS handshake. The caller checks the peer's certificates.
+    /// Does the server side of the TLS handshake, which verifies the peer's chain. The caller
+    /// checks revocation, the host name and a resumed session: see `handshakes::check_peer`.
     pub async fn accept(tcp: TcpStream, configs: Arc<ServerConfigs>) -> io::Result<PeerStream> {
         PeerStream::shake_hands(tcp, Session::server(configs)).await
     }
 
-    /// Does the client side of the TLS handshake. The caller checks the peer's certificates.
+    /// Does the client side of the TLS handshake, which verifies the peer's chain. The caller
+    /// checks revocation, the host name and a resumed session: see `handshakes::check_peer`.
     pub async fn connect(
         tcp: TcpStream,
         config: Arc<ClientConfig>,
@@ -111,7 +113,7 @@ impl PeerStream {
                 Some(session) => session.handshake(&mut Raw(same.tcp())),
                 None => Ok(Handshake::Done),
             };
-            match handshakes::OF_OTHERS.run(remote, step).await?? {
+            match handshakes::OF_MEMBERS_AND_HTTP.run(remote, step).await?? {
                 Handshake::Done => return Ok(stream),
                 Handshake::Readable => stream.tcp().readable().await?,
                 Handshake::Writable => stream.tcp().writable().await?,

@@ -165,8 +165,8 @@ impl PeerMemberships {
     }
 }
 
-/// Whether the server votes in the new configuration and has the same addresses there as in the old
-/// one.
+/// Whether a leader can stay the leader: the server votes in the new configuration, with the same
+/// hosts and quorum ports as in the old one.
 pub(super) fn keeps_voting_at_same_address(
     id: ServerId,
     old: &Membership,

@@ -90,6 +90,7 @@ impl Follower {
                     observers.forward(None, ctx);
                 }
             }
+            // A follower that serves observers asks for no early commits, so nothing is forwarded.
             PacketKind::EARLYCOMMIT if ctx.disk.log().contains(packet.zxid) => {
                 self.early_commit = packet.zxid;
                 self.apply_early_commit(ctx);

@@ -348,8 +348,8 @@ impl LearnerMaster for ObserverMaster {
         Ok(())
     }
 
-    /// Sends the forwarded transactions after `after`, first from the log and then from memory, and
-    /// then NEWLEADER.
+    /// Ends an observer's synchronisation after DIFF, TRUNC or a snapshot. Sends the forwarded
+    /// transactions after `after`, first from the log and then from memory, and then NEWLEADER.
     fn complete_sync(&mut self, link: LinkId, after: Zxid, ctx: &mut RoleCtx<'_>) {
         let Some(observer) = self.links.get_mut(&link) else {
             return;

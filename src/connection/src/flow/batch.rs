@@ -31,7 +31,8 @@ pub struct BatchFlow<'a> {
     began: Instant,
     /// No request of the batch has run yet. The grants are for the first one.
     is_first: bool,
-    /// The gate holds this connection. A handshake has a wait of its own.
+    /// The gate holds this connection: there is no leader, the leader is handing over, or the lease
+    /// has run out. A handshake has a wait of its own.
     is_held: bool,
     /// While false, no cost has to be estimated for admission.
     is_admission_contended: bool,

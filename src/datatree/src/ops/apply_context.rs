@@ -55,11 +55,16 @@ impl ChangeListener for Unwatched {
 /// The result of a transaction, for the client that requested it.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Applied<'a> {
+    /// Of a delete, a check, a createSession or a closeSession.
     Nothing,
     Error(ErrorCode),
+    /// Of a create.
     Path(Text<'a>),
+    /// Of a create2, and of the creation of a container or a TTL znode.
     PathStat(Text<'a>, Stat),
+    /// Of a setData or a setACL.
     Stat(Stat),
+    /// Of a reconfig.
     Data(Buffer<'a>, Stat),
     Multi(Vec<(OpCode, Applied<'a>)>),
 }

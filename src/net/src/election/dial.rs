@@ -22,7 +22,7 @@ use crate::peer_stream::PeerStream;
 use crate::reach::{Address, Connecting, Tries};
 use crate::within;
 
-/// Attempts to reach a member begin at least this far apart.
+/// The retries of one task that dials a member begin at least this far apart.
 const PAUSE: Duration = Duration::from_secs(1);
 /// How long to keep retrying. By then an election has sent a new message.
 const RETRY_PERIOD: Duration = Duration::from_mins(1);
@@ -67,8 +67,10 @@ impl Address for Target {
     }
 }
 
-/// Dials a member, retrying for up to `RETRY_PERIOD`. An election resends messages with growing
-/// backoff, so without these retries members would find each other only long after they are back.
+/// Dials a member, retrying for up to `RETRY_PERIOD`. That happens when a message has no
+/// connection, to dial back, and after a connection has timed out. An election resends messages
+/// with growing backoff, so without these retries members would find each other only long after
+/// they are back.
 pub(super) fn dial_configured(shared: Arc<Shared>, peer: ServerId) {
     if !shared.configs.lock().is_listed(peer) {
         tracing::warn!("no election address of server {peer} is known");

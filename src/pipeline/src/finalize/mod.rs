@@ -266,8 +266,9 @@ impl FinalProcessor {
     }
 
     /// Handles an applied closeSession, which has deleted this many `ephemerals`. Forgets the
-    /// session, records its end in the client log, and closes its connection unless that connection
-    /// is the `requester` of the close.
+    /// session, and closes its connection unless that connection is the `requester` of the close.
+    /// The client log records the end if the session concerns this member, has expired, or had
+    /// ephemerals.
     fn on_session_closed(
         &self,
         header: &TxnHeader,

@@ -404,7 +404,8 @@ impl ResponseMetrics<'_> {
     }
 }
 
-/// Encodes the body of a write's response.
+/// Encodes the body of a write's response, or returns the error for the reply header. A failed
+/// multi has its errors in the body.
 pub fn put_applied(out: &mut Vec<u8>, applied: &Applied<'_>) -> Result<(), ErrorCode> {
     match applied {
         Applied::Nothing => {}

@@ -91,7 +91,7 @@ impl Membership {
             .collect()
     }
 
-    /// The weights of all voters, 1 if none is set. Empty without groups.
+    /// The configured weights, and 1 for each voter without one. Empty without groups.
     pub fn effective_weights(&self) -> BTreeMap<ServerId, i64> {
         if !self.is_hierarchical() {
             return BTreeMap::new();

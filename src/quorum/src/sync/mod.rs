@@ -151,7 +151,8 @@ impl Synchroniser {
 
     /// Replaces tree, state and log with the snapshot that the leader has sent at `zxid`. The old
     /// files go into the quarantine if they are evidence of a fault, or may have writes that the
-    /// leader lacks. `verdict` tells whether the replaced tree differed from that of most members.
+    /// leader lacks: `quarantine_replaced_data` has the rule. `verdict` tells whether the replaced
+    /// tree differed from that of most members.
     pub(crate) fn install(
         &self,
         log: &mut Log,

@@ -174,7 +174,7 @@ impl Leader {
         }
     }
 
-    /// The leader in the new configuration: this server, if it remains a voter at the same
+    /// The leader in the new configuration: this server, if it remains a voter at the same quorum
     /// addresses. Otherwise the voter with the highest acknowledged zxid.
     pub(super) fn choose_leader_under(
         &self,

@@ -309,9 +309,10 @@ impl Peer {
         Ok(())
     }
 
-    /// Handles a notification from the election port: passes it to the election, and tells the
-    /// current role if a voter is LOOKING. A learner then doubts a silent leader sooner, and a new
-    /// leader stops waiting for a voter that will not join.
+    /// Handles a notification from the election port. One from a foreign member is dropped. Any
+    /// other goes to the election, and the current role is told if a voter is LOOKING. A learner
+    /// then doubts a silent leader sooner. A leader that still collects epochs waits less if the
+    /// voter has withdrawn its vote, and gives up if `epoch_wait_max` has passed.
     fn on_notification(
         &mut self,
         now: PeerTime,
