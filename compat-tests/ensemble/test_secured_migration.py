@@ -1,10 +1,12 @@
-"""Follows "Migrate a secured ensemble" and "Back to ZooKeeper", with ZooKeeper 3.8.4 and a real JMX exporter.
+"""Follows "Migrate an ensemble with SASL" and "Go back to ZooKeeper", with ZooKeeper 3.8.4 and a real JMX exporter.
 
-Members and clients log in by DIGEST-MD5. The JAAS file, the super user and the exporter are flags in `java.env`.
+Members and clients log in by DIGEST-MD5. The JAAS file, the super user and the exporter are flags in `java.env`. That
+file and the settings for Prometheus come from the page, with the test's paths and ports.
 """
 
 import contextlib
 import http.client
+import re
 
 import pytest
 from kazoo.client import KazooClient
@@ -13,10 +15,12 @@ from kazoo.security import make_acl
 
 from harness import jaas, java
 from harness.ensemble import Ensemble, Member
+from harness.ports import free_port
 from harness.project import FERROKEEPER
 from harness.server import MAIN_CLASS, SUPER_DIGEST, SUPER_PASSWORD
 from harness.waiting import PATIENCE, eventually
 from operations.admin import prometheus
+from operations.handbook.pages import HANDBOOK, blocks
 from operations.trial.recording import tcpdump, trial
 from security.sasl import REQUIRED, quorum_sections
 
@@ -43,20 +47,35 @@ def exporter():
     return next(jar for jar in jars if f"/{EXPORTER}-" in jar)
 
 
+def example(section, replacements):
+    """The code block of a section of migration.md. Each regular expression must match once."""
+    [code] = [block.code for block in blocks(HANDBOOK / "migration.md") if block.section == section]
+    for pattern, replacement in replacements.items():
+        code, count = re.subn(pattern, str(replacement), code)
+        assert count == 1, f"{pattern} in {code}"
+    return code
+
+
 class SecuredMember(Member):
     """Runs whatever `java.env` names."""
 
     def install(self):
-        self.provider = prometheus.settings()
-        self.metrics_port = self.provider["metricsProvider.httpPort"]
+        self.metrics_port = free_port()
+        lines = example("replace-a-jmx-exporter", {"7070": self.metrics_port}).splitlines()
+        self.provider = dict(line.split("=") for line in lines) | {"metricsProvider.httpHost": "127.0.0.1"}
         rules = self.write("jmx.yaml", 'includeObjectNames: ["java.lang:type=Threading"]\n')
-        flags = [
-            jaas.flag(self.directory, **quorum_sections(), Server=jaas.digest(user_orders="secret")),
-            f"-Dzookeeper.DigestAuthenticationProvider.superDigest={SUPER_DIGEST}",
-            f"-javaagent:{exporter()}=127.0.0.1:{self.metrics_port}:{rules}",
-        ]
-        self.java_env = 'SERVER_JVMFLAGS="{}"\n'.format("\n  ".join(flags))
-        self.write("java.env", self.java_env)
+        login = jaas.flag(self.directory, **quorum_sections(), Server=jaas.digest(user_orders="secret"))
+        self.own_flags = {
+            r"/opt/zookeeper/conf/jaas\.conf": login.partition("=")[2],
+            r"super:\S+": SUPER_DIGEST,
+            r"/opt/jmx_prometheus_javaagent\.jar=7070": f"{exporter()}=127.0.0.1:{self.metrics_port}",
+            r"/opt/zookeeper/conf/jmx\.yaml": rules,
+        }
+        self.write_java_env(None)
+
+    def write_java_env(self, java_home):
+        switch = {"JAVA_HOME=.*": f"JAVA_HOME={java_home}" if java_home else ""}
+        self.write("java.env", example("migrate-an-ensemble-with-sasl", self.own_flags | switch))
 
     def command(self):
         options = [*java.TEST_JVM, java.logging_flag(self.directory), "-cp", zookeeper()]
@@ -66,7 +85,7 @@ class SecuredMember(Member):
         """Restarts the member as Ferrokeeper in that directory, or else as Java."""
         self.stop()
         self.kind = "ferrokeeper" if java_home else "java"
-        self.write("java.env", self.java_env + (f"JAVA_HOME={java_home}\n" if java_home else ""))
+        self.write_java_env(java_home)
         self.edit(self.provider if java_home else dict.fromkeys(self.provider))
         self.start()
 
