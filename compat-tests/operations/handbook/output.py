@@ -115,9 +115,6 @@ def as_in_a_terminal(printed: str, directory: Path) -> str:
     text = re.sub(rf"{re.escape(str(directory))}(/tmpfs)?", "/home/alice", printed)
     text = text.replace("Type yes to go on: ", "Type yes to go on: yes\n")
     text = re.sub(r"^SLOW(  .*?) Writes at .*", r"HEALTHY\1", text, flags=re.M)
-    # The tests run as root, so `config check` takes the reader's new directory for root's.
-    as_root = r"^Not checked: .*\n  only root may write to /home/alice/.*\nNo error was found.*"
-    text = re.sub(as_root, "The configuration is valid.", text, flags=re.M)
     lines = [line.rstrip() for line in text.strip("\n").splitlines()]
     return "".join(f"{line}\n" for line in lines if not any(re.fullmatch(noise, line) for noise in NOISE))
 
