@@ -69,21 +69,6 @@ def test_installs(system):
 
 
 @pytest.mark.root
-def test_only_root_reads_the_passwords_of_the_backup_job(system):
-    assert system.output("stat", "--format=%U:%a", "/etc/default/ferrokeeper-backup") == "root:600"
-
-
-@pytest.mark.root
-def test_creates_a_user(system):
-    system.run("id", "ferrokeeper")
-
-
-@pytest.mark.root
-def test_user_owns_the_data_directory(system):
-    assert system.output("stat", "--format=%U:%a", "/var/lib/ferrokeeper") == "ferrokeeper:750"
-
-
-@pytest.mark.root
 @pytest.mark.parametrize(
     "typed, completed", [("statu", "status"), ("restore --ti", "--time"), ("cli getE", "getEphemerals")]
 )

@@ -178,7 +178,9 @@ def test_has_what_the_handbook_names(sandbox, base_rpm, packages, kind):
     missing = {path for path in named if not machine.path(path).exists()}
     assert missing == (set() if kind == "archive" else {"/usr/lib/ferrokeeper/uninstall"})
 
-    for unit in set(re.findall(r"ferrokeeper[\w-]*\.(?:service|timer)", pages)):
+    units = set(re.findall(r"ferrokeeper[\w-]*\.(?:service|timer)", pages))
+    assert "ferrokeeper-backup.timer" in units
+    for unit in units:
         assert machine.path(f"/lib/systemd/system/{unit}").is_file()
     assert machine.path("/usr/lib/ferrokeeper/bin/java").samefile(machine.path("/usr/bin/ferrokeeper"))
     owners = machine.output("stat", "--format=%U:%a", DATA, "/etc/ferrokeeper", *CONFIGS).split()
