@@ -27,7 +27,7 @@ pub fn run(config: &Config) -> Vec<Finding> {
         found.push(finding);
     }
     found.extend(check_missing_id(config));
-    found.extend(check_roots_directory(config));
+    found.extend(check_root_only_directory(config));
     found
 }
 
@@ -59,26 +59,26 @@ fn check_missing_id(config: &Config) -> Option<Finding> {
 /// Without data, the files do not show which user runs the server, and that may be root. So this is
 /// an error in only two cases. Either root's directory lies in a dataDir or dataLogDir of another
 /// user. Or the member has its `myid`, and the user of this command cannot write there.
-fn check_roots_directory(config: &Config) -> Option<Finding> {
+fn check_root_only_directory(config: &Config) -> Option<Finding> {
     let files = data::storage_config(config);
     if storage::is_any_there(&files) {
         return None;
     }
 
     let dirs = [&config.data_dir, &config.data_log_dir];
-    let (dir, closed) = dirs
+    let (dir, root_only) = dirs
         .into_iter()
-        .find_map(|dir| Some((dir, reserved_for_root(dir)?)))?;
+        .find_map(|dir| Some((dir, first_root_only(dir)?)))?;
 
     // A server that runs as root may have been emptied, or may hide its files from this user.
     let may_have_run = dirs.iter().any(|dir| dir.join(VERSION_DIR).exists());
     let has_other_owner = dir.metadata().is_ok_and(|found| found.uid() != 0);
-    let is_member_denied = config.data_dir.join("myid").exists()
+    let has_myid_but_cannot_write = config.data_dir.join("myid").exists()
         && matches!(
             storage::check_access(&files),
             Err(StorageError::CannotWriteDirectory { .. })
         );
-    let impact = if !may_have_run && (has_other_owner || is_member_denied) {
+    let impact = if !may_have_run && (has_other_owner || has_myid_but_cannot_write) {
         Impact::CannotStart
     } else {
         Impact::Unchecked
@@ -87,15 +87,15 @@ fn check_roots_directory(config: &Config) -> Option<Finding> {
     let text = format!(
         "only root may write to {}. Unless the server runs as root, give {} to the server's user with `chown -R`, \
          and repeat this command as that user",
-        closed.display(),
+        root_only.display(),
         dir.display()
     );
     Some(Finding::new(impact, text))
 }
 
-/// A directory that the server writes to, or else `base` in which the server would create that
-/// directory, if only root may write there.
-fn reserved_for_root(base: &Path) -> Option<PathBuf> {
+/// Returns the first of `base/ferrokeeper` and `base/version-2` that only root may write to. For
+/// one that is missing, `base` counts instead, because the server would have to create it there.
+fn first_root_only(base: &Path) -> Option<PathBuf> {
     const BY_GROUP_OR_OTHERS: u32 = 0o022;
     let is_reserved = |dir: &PathBuf| {
         dir.metadata()
