@@ -72,7 +72,7 @@ pub(crate) fn run(variables: Variables, arguments: &[OsString]) -> Result<()> {
     );
     match texts[..] {
         ["start"] => start::start(chart),
-        ["background"] => chart.join_and_renew(),
+        ["background"] => chart.run_background_tasks(),
         ["shrink", count] => chart.shrink(count.parse::<NonZero<Ordinal>>().context(USAGE)?.get()),
         ["recover"] => chart.request_recovery(Confirmation::Ask),
         ["recover", "--yes"] => chart.request_recovery(Confirmation::Given),
@@ -238,7 +238,7 @@ impl ChartContainer {
 
     /// Runs beside the server: makes the pod a voter and ready, and keeps the key stores up to
     /// date.
-    fn join_and_renew(&self) -> Result<()> {
+    fn run_background_tasks(&self) -> Result<()> {
         let pod = self.pod()?;
         thread::scope(|scope| {
             for secret in PemSecret::mounted() {
@@ -309,8 +309,8 @@ impl ChartContainer {
             }
         }
 
-        let dns = discovery::look_up_own_name(&self.naming.host(pod.ordinal));
-        readiness::check(&own, &others, dns, waited)
+        let look_up = || discovery::look_up_own_name(&self.naming.host(pod.ordinal));
+        readiness::check(&own, &others, look_up, waited)
     }
 
     /// The command that adds this pod to the ensemble.

@@ -34,7 +34,7 @@ pub(super) enum DnsRecord {
 pub(super) fn check(
     own: &Report,
     others: &BTreeMap<ServerId, Option<Report>>,
-    dns: DnsRecord,
+    look_up: impl FnOnce() -> DnsRecord,
     waited: Duration,
 ) -> Result<(), String> {
     let (Some(own_id), Some(members), true) =
@@ -65,7 +65,7 @@ pub(super) fn check(
             return Err(format!("this pod has not reached server {id} yet"));
         }
     }
-    if dns == DnsRecord::StaleOrMissing {
+    if look_up() == DnsRecord::StaleOrMissing {
         return Err("a name server does not have this pod's address".to_owned());
     }
     Ok(())
@@ -78,6 +78,7 @@ fn has_reached(from: &Report, voter: ServerId, age_max: Duration) -> bool {
     let latest = self_check.and_then(|report| report.latest.as_ref());
     latest.is_some_and(|check| {
         let mut probes = check.probes.iter();
+        // `election` has the fault at the election port, if any.
         let is_connected = probes.any(|probe| probe.voter == voter && probe.now.election.is_none());
         check.age.0 <= age_max && (is_connected || check.skipped.contains(&voter))
     })
@@ -123,7 +124,7 @@ mod tests {
 
     fn is_ready(own: &Report, second: Option<Report>, third: Option<Report>) -> bool {
         let others = BTreeMap::from([(ServerId(2), second), (ServerId(3), third)]);
-        check(own, &others, DnsRecord::Current, AGE_MAX).is_ok()
+        check(own, &others, || DnsRecord::Current, AGE_MAX).is_ok()
     }
 
     #[test]
@@ -151,9 +152,9 @@ mod tests {
         ] {
             let others =
                 BTreeMap::from([(ServerId(2), Some(report(2))), (ServerId(3), Some(third))]);
-            assert!(check(&report(1), &others, dns, AGE_MAX).is_err());
-            assert!(check(&report(1), &others, dns, PATIENCE).is_ok());
-            assert!(check(&Report::default(), &others, dns, PATIENCE).is_err());
+            assert!(check(&report(1), &others, || dns, AGE_MAX).is_err());
+            assert!(check(&report(1), &others, || dns, PATIENCE).is_ok());
+            assert!(check(&Report::default(), &others, || dns, PATIENCE).is_err());
         }
     }
 
