@@ -13,7 +13,14 @@
 //!           | becomes intact              v
 //!           +---------------------> LostUntilEpoch ------------------------> None
 //!                                                   the epoch is written
+//!
+//!                     the epoch is written                    the record
+//!   None or           while the record is lost                changes
+//!   UnstoredLoss ------------------------------> EpochAfterLoss ----------> None
 //! ```
+//!
+//! A peer's claim leads to `UnstoredLoss` from the other states too, and the write of a lost record
+//! also ends `LostUntilEpoch`.
 //!
 //! Must not write anything: `disk` does that. Java has no counterpart.
 
@@ -176,5 +183,137 @@ impl OwnRecord {
 
     pub(super) fn on_epoch_durable(&mut self) {
         self.has_durable_history = true;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::additions::standing::Loss;
+
+    use super::*;
+
+    const INTACT: MemberStanding = MemberStanding::Intact;
+    const LOST: MemberStanding = MemberStanding::Lost(Loss::Missing);
+
+    #[derive(Clone, Copy, Debug)]
+    enum Event {
+        Claim,
+        Snapshot,
+        Update(MemberStanding),
+        /// A change of the record that leaves the standing alone.
+        OtherUpdate,
+        EpochWrite,
+    }
+
+    fn record_with(standing: MemberStanding) -> MemberRecord {
+        MemberRecord {
+            standing,
+            ..MemberRecord::default()
+        }
+    }
+
+    /// Returns the standing in the record that has to be written, if there is one.
+    fn apply(own: &mut OwnRecord, event: Event) -> Option<MemberStanding> {
+        let written = match event {
+            Event::Claim => {
+                own.assume_loss(record_with(LOST));
+                None
+            }
+            Event::Snapshot => own.confirm_loss(),
+            Event::Update(standing) => own.update(|record| record.standing = standing),
+            Event::OtherUpdate => own.update(|record| record.had_data.extend([ServerId(1)])),
+            Event::EpochWrite => {
+                own.on_epoch_write();
+                None
+            }
+        };
+        written.map(|record| record.standing)
+    }
+
+    #[test]
+    fn transitions_decide_the_standing_and_the_write() {
+        use Event::{Claim, EpochWrite, OtherUpdate, Snapshot, Update};
+        use Transition::{EpochAfterLoss, LostUntilEpoch, UnstoredLoss};
+        const SETTLED: Transition = Transition::None;
+
+        // The state and the recorded standing, and an event. Then the next state, the standing by
+        // which the server acts, and the standing that is written.
+        let cases = [
+            (SETTLED, INTACT, Claim, UnstoredLoss, LOST, None),
+            (SETTLED, INTACT, Snapshot, SETTLED, INTACT, None),
+            (SETTLED, INTACT, Update(INTACT), SETTLED, INTACT, None),
+            (SETTLED, INTACT, Update(LOST), SETTLED, LOST, Some(LOST)),
+            (SETTLED, INTACT, EpochWrite, SETTLED, INTACT, None),
+            (
+                SETTLED,
+                LOST,
+                Update(INTACT),
+                LostUntilEpoch,
+                LOST,
+                Some(INTACT),
+            ),
+            (SETTLED, LOST, EpochWrite, EpochAfterLoss, INTACT, None),
+            (UnstoredLoss, LOST, OtherUpdate, UnstoredLoss, LOST, None),
+            (UnstoredLoss, LOST, Snapshot, SETTLED, LOST, Some(LOST)),
+            (
+                UnstoredLoss,
+                LOST,
+                Update(INTACT),
+                LostUntilEpoch,
+                LOST,
+                Some(INTACT),
+            ),
+            (UnstoredLoss, LOST, EpochWrite, EpochAfterLoss, INTACT, None),
+            (LostUntilEpoch, INTACT, Claim, UnstoredLoss, LOST, None),
+            (
+                LostUntilEpoch,
+                INTACT,
+                OtherUpdate,
+                LostUntilEpoch,
+                LOST,
+                Some(INTACT),
+            ),
+            (
+                LostUntilEpoch,
+                INTACT,
+                Update(LOST),
+                SETTLED,
+                LOST,
+                Some(LOST),
+            ),
+            (LostUntilEpoch, INTACT, EpochWrite, SETTLED, INTACT, None),
+            (EpochAfterLoss, LOST, Claim, UnstoredLoss, LOST, None),
+            (
+                EpochAfterLoss,
+                LOST,
+                Update(LOST),
+                EpochAfterLoss,
+                INTACT,
+                None,
+            ),
+            (EpochAfterLoss, LOST, OtherUpdate, SETTLED, LOST, Some(LOST)),
+            (
+                EpochAfterLoss,
+                LOST,
+                Update(INTACT),
+                SETTLED,
+                INTACT,
+                Some(INTACT),
+            ),
+        ];
+        for (transition, recorded, event, next, standing, write) in cases {
+            let mut own = OwnRecord {
+                record: record_with(recorded),
+                transition,
+                has_durable_history: true,
+                changes: 0,
+            };
+            let written = apply(&mut own, event);
+
+            let case = format!("{event:?} in {transition:?} with {recorded:?}");
+            assert_eq!(own.transition, next, "{case}");
+            assert_eq!((own.standing(), written), (standing, write), "{case}");
+            assert_eq!(own.changes(), u64::from(write.is_some()), "{case}");
+        }
     }
 }
