@@ -55,7 +55,8 @@ pub struct MemberSummary {
     /// The end of the sender's log, if the sender
     /// [may lead](super::standing::MemberStanding::may_lead) only from a copy.
     pub copy_end: Option<Zxid>,
-    /// The sender has no history, or only an imported one.
+    /// The sender has no durable history of known age: the sender has no data, has only imported or
+    /// set-back files, or is still writing the first epoch that replaces them.
     pub is_empty: bool,
 }
 

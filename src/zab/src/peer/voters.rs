@@ -53,8 +53,8 @@ impl Peer {
         }
 
         let known = &trailer.record.had_data;
-        let is_empty = self.disk.own_history() == OwnHistory::Missing;
-        let is_lost = is_empty && known.contains(&self.config.id);
+        let has_no_history = self.disk.own_history() == OwnHistory::Missing;
+        let is_lost = has_no_history && known.contains(&self.config.id);
         // This says whether the member had the right to vote until now, so it is read before the
         // record changes.
         let has_voted = self.disk.standing().has_vote();
@@ -84,7 +84,7 @@ impl Peer {
         }
         let reason = if is_lost {
             Cause::HadData(from)
-        } else if !is_empty && self.is_stale(from, trailer) {
+        } else if !has_no_history && self.is_stale(from, trailer) {
             let mut record = self.disk.record().clone();
             // The files become a copy of their ensemble, so they may still lead if no voter has a
             // better history.
