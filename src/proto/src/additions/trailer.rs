@@ -64,9 +64,11 @@ pub struct MemberSummary {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NotificationTrailer {
     pub sender: MemberSummary,
-    /// The sender lets voters that have lost data take part in this election.
-    pub counts_lost_voters: bool,
-    /// Those voters are no quorum, so every committed write has survived on another voter.
+    /// The sender leads, and invites the receiver to follow without a quorum of votes. Only a leader
+    /// that does not serve yet sets this, if it leads from a copy or with the help of lost voters.
+    pub invites: bool,
+    /// Set only with `invites`: the voters that have lost data are no quorum, so they cannot have
+    /// committed a write among themselves.
     pub is_lossless: bool,
     /// The notification only tells the receiver that the sender takes no part in the receiver's
     /// elections.
@@ -105,7 +107,7 @@ pub struct NewLeaderTrailer {
 
 /// A decoded line that only one kind of message has. All messages share one set of keys.
 enum MessageField {
-    CountsLostVoters(bool),
+    Invites(bool),
     Lossless(bool),
     Refusal(bool),
     Client(Option<ListenAddress>),
@@ -143,7 +145,7 @@ impl MemberSummary {
                 "current-epoch" => summary.current_epoch = Some(Epoch(value.parse().ok()?)),
                 "copy-end" => summary.copy_end = Some(Zxid(value.parse().ok()?)),
                 "empty" => summary.is_empty = value.parse().ok()?,
-                "counts-lost" => take(MessageField::CountsLostVoters(value.parse().ok()?)),
+                "counts-lost" => take(MessageField::Invites(value.parse().ok()?)),
                 "lossless" => take(MessageField::Lossless(value.parse().ok()?)),
                 "refusal" => take(MessageField::Refusal(value.parse().ok()?)),
                 "client" => take(MessageField::Client(address())),
@@ -176,7 +178,7 @@ impl Trailer for MemberSummary {
 impl Trailer for NotificationTrailer {
     fn encode(&self) -> String {
         let mut lines = self.sender.lines();
-        lines.flag("counts-lost", self.counts_lost_voters);
+        lines.flag("counts-lost", self.invites);
         lines.flag("lossless", self.is_lossless);
         lines.flag("refusal", self.is_refusal);
         lines.value("client", self.clients.plain.as_ref());
@@ -188,7 +190,7 @@ impl Trailer for NotificationTrailer {
     fn decode(text: &str) -> Option<Self> {
         let mut trailer = Self::default();
         let sender = MemberSummary::decode_with(text, |field| match field {
-            MessageField::CountsLostVoters(value) => trailer.counts_lost_voters = value,
+            MessageField::Invites(value) => trailer.invites = value,
             MessageField::Lossless(value) => trailer.is_lossless = value,
             MessageField::Refusal(value) => trailer.is_refusal = value,
             MessageField::Client(address) => trailer.clients.plain = address,

@@ -299,7 +299,7 @@ pub(super) fn invitation(from: ServerId, message: &ElectionMessage) -> Option<Wi
     } else {
         QuorumRule::AllVoters
     };
-    (leads && trailer.counts_lost_voters).then_some(Winner {
+    (leads && trailer.invites).then_some(Winner {
         vote: message.ballot.vote()?,
         quorum_rule,
         is_lossless: trailer.is_lossless,

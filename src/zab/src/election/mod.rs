@@ -725,7 +725,7 @@ impl Election {
         let trailer = ctx.own.clone().map(|sender| {
             Box::new(NotificationTrailer {
                 sender,
-                counts_lost_voters: inviting.is_some(),
+                invites: inviting.is_some(),
                 is_lossless: inviting.is_some_and(|decision| decision.is_lossless),
                 ..NotificationTrailer::default()
             })

@@ -267,7 +267,7 @@ fn describe_trailer(trailer: &NotificationTrailer, receiver: i64, store: &Store)
             .then(|| "you have had data".to_owned()),
         position.map(|at| format!("you had reached {}", short(*at))),
         trailer
-            .counts_lost_voters
+            .invites
             .then(|| "join me without a quorum of votes".to_owned()),
         trailer.is_refusal.then(|| "you are foreign".to_owned()),
     ];
