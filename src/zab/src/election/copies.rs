@@ -47,7 +47,7 @@ impl Election {
     /// present.
     pub(super) fn lead_from_copy(&self, round: &Round, ctx: &ElectionCtx<'_>) -> Option<Winner> {
         let id = self.settings.id;
-        let copy_end = ctx.own.as_ref()?.copy_end?;
+        let copy_end = ctx.summary.as_ref()?.copy_end?;
         let others = &round.others;
 
         // A copy keeps the committed writes only if no voter that this server hears may have more
@@ -87,7 +87,7 @@ impl Election {
                 leader: id,
                 zxid: copy_end,
                 round: self.clock,
-                peer_epoch: round.own.current_epoch,
+                peer_epoch: round.candidacy.current_epoch,
             },
         })
     }
@@ -119,7 +119,7 @@ impl Election {
         let others = round.others.reports.iter();
         let all = others
             .map(|(voter, (_, message))| (*voter, message.sender()))
-            .chain([(self.settings.id, ctx.own.as_ref())]);
+            .chain([(self.settings.id, ctx.summary.as_ref())]);
         let (best, copy) = all
             .clone()
             .filter_map(|(voter, trailer)| Some((voter, trailer?)))
@@ -145,7 +145,7 @@ impl Election {
 
         let has_vote = self.configs.is_voter(self.settings.id)
             && matches!(round.initial, Ballot::For(_) | Ballot::Withheld { .. });
-        let has_entered_epoch = round.own.current_epoch != self.at_start.current_epoch;
+        let has_entered_epoch = round.candidacy.current_epoch != self.at_start.current_epoch;
         self.best_copy(round, ctx).is_some_and(is_candidate) && has_vote && !has_entered_epoch
     }
 }

@@ -155,7 +155,7 @@ impl Election {
         message: &ElectionMessage,
         ctx: &ElectionCtx<'_>,
     ) -> bool {
-        let own = ctx.own.as_ref();
+        let own = ctx.summary.as_ref();
         let reports = &mut round.others.reports;
         if message.state != PeerState::Looking {
             return reports.remove(&from).is_some();
@@ -269,7 +269,7 @@ impl Election {
         let can_lead = vote.leader == id
             && round.ballot().shows_history()
             && self.configs.quorums[0].has_weight(id);
-        let own = ctx.own.as_ref();
+        let own = ctx.summary.as_ref();
         let is_recovering = own.is_some_and(|own| own.record.is_recovering);
 
         if can_lead && is_recovering {

@@ -84,7 +84,7 @@ pub struct ElectionCtx<'a> {
     pub now: PeerTime,
     /// This server's data as it is now, for the rules about lost data and for the trailers of
     /// notifications. With `None` the server sends no trailers, like a Java server.
-    pub own: Option<MemberSummary>,
+    pub summary: Option<MemberSummary>,
     pub out: &'a mut Vec<Output>,
 }
 
@@ -92,7 +92,7 @@ impl<'a> ElectionCtx<'a> {
     pub fn without_trailer(now: PeerTime, out: &'a mut Vec<Output>) -> ElectionCtx<'a> {
         ElectionCtx {
             now,
-            own: None,
+            summary: None,
             out,
         }
     }
@@ -183,7 +183,8 @@ struct Decision {
     /// Whether this server leads, follows or observes.
     state: PeerState,
     quorum_rule: QuorumRule,
-    /// See [`Winner::is_lossless`].
+    /// The voters that have lost data are no quorum. If they are one, and the election needed all
+    /// voters, this server reports that acknowledged writes may be lost.
     is_lossless: bool,
     /// The servers that agreed with the winning vote.
     supporters: BTreeSet<ServerId>,
@@ -270,7 +271,7 @@ impl ElectionMemberships {
 /// One leader election. The round number may rise while it runs.
 #[derive(Debug)]
 struct Round {
-    own: Candidacy,
+    candidacy: Candidacy,
     /// This server's ballot before it has heard from others.
     initial: Ballot,
     /// The best vote of the current round. A lost server adopts none.
@@ -415,7 +416,7 @@ impl Election {
 
         let resend_interval = self.settings.min_notification;
         let mut round = Round {
-            own: candidacy,
+            candidacy,
             initial,
             proposal: initial.vote(),
             received: BTreeMap::new(),
@@ -515,7 +516,7 @@ impl Election {
             && let (Wake::Resend(_), Some(yielding)) = (round.wake, round.yielding)
             && yielding.until.is_some_and(|until| until <= ctx.now)
         {
-            self.look_for_leader(round.own, None, ctx);
+            self.look_for_leader(round.candidacy, None, ctx);
         }
 
         self.with_round(ctx, |election, round, ctx| match round.wake {
@@ -530,7 +531,7 @@ impl Election {
                 if round.quick_resends > 0 {
                     round.quick_resends -= 1;
                 } else {
-                    let is_holding_back = round.own.abstains
+                    let is_holding_back = round.candidacy.abstains
                         || round.deferral.is_waiting()
                         || round.would_start_second_ensemble(round.ballot());
                     let interval_max = if is_holding_back {
@@ -657,7 +658,8 @@ impl Election {
 
         let all = round.received.iter().chain(&round.established);
         let agreeing = all.filter(|(_, message)| message.vote.leader == vote.leader);
-        let leads_from_copy = vote.leader == id && ctx.own.as_ref().is_some_and(copies::has_copy);
+        let leads_from_copy =
+            vote.leader == id && ctx.summary.as_ref().is_some_and(copies::has_copy);
         let invites = winner.quorum_rule != QuorumRule::IntactVoters || leads_from_copy;
 
         self.vote = Some(vote);
@@ -722,7 +724,7 @@ impl Election {
         let inviting = self
             .decision()
             .filter(|decision| decision.invites && state == PeerState::Leading);
-        let trailer = ctx.own.clone().map(|sender| {
+        let trailer = ctx.summary.clone().map(|sender| {
             Box::new(NotificationTrailer {
                 sender,
                 invites: inviting.is_some(),
@@ -731,7 +733,7 @@ impl Election {
             })
         });
 
-        let report = ElectionMessage {
+        let message = ElectionMessage {
             state,
             round,
             ballot,
@@ -739,7 +741,7 @@ impl Election {
             config: Some(self.configs.text.clone()),
             trailer,
         };
-        ctx.out.push(Output::Notify(to, report.into()));
+        ctx.out.push(Output::Notify(to, message.into()));
     }
 
     /// Sends the proposal to all other voters, and counts this server's own vote.
@@ -781,7 +783,7 @@ impl Election {
         // to elect itself again, nor a candidate with an older history than its own.
         let is_refused = is_looking
             && round.yielding.is_some()
-            && (vote.leader == self.settings.id || !yielding::accepts(round.own, &vote));
+            && (vote.leader == self.settings.id || !yielding::accepts(round.candidacy, &vote));
 
         // A lost voter may have acknowledged what only an absent voter still has. So a vote by that
         // voter, or for it, could elect a leader that lacks a committed write (P2). Only LOOKING
@@ -860,7 +862,7 @@ impl Election {
         vote: Vote,
         ctx: &mut ElectionCtx<'_>,
     ) {
-        if round.initial.is_lost() || round.own.abstains {
+        if round.initial.is_lost() || round.candidacy.abstains {
             return;
         }
 
@@ -947,7 +949,8 @@ impl Election {
         notification: &ElectionMessage,
     ) -> Option<Vote> {
         // The followers may not have noticed yet that their leader has restarted with less data.
-        if vote.leader == self.settings.id && round.own.standing.may_lead() != Lead::IfElected {
+        if vote.leader == self.settings.id && round.candidacy.standing.may_lead() != Lead::IfElected
+        {
             return None;
         }
 

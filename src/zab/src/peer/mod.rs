@@ -965,7 +965,7 @@ fn candidacy(disk: &Disk) -> Candidacy {
 fn election_ctx<'a>(now: PeerTime, disk: &Disk, out: &'a mut Vec<Output>) -> ElectionCtx<'a> {
     ElectionCtx {
         now,
-        own: Some(disk.summary()),
+        summary: Some(disk.summary()),
         out,
     }
 }
