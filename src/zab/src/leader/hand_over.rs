@@ -62,13 +62,19 @@ pub(crate) struct Requester {
     pub(crate) ticket: i64,
 }
 
+/// Whether a candidate has accepted the offer to lead next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum OfferState {
+    Pending,
+    Accepted,
+}
+
 #[derive(Debug)]
 enum Phase {
     Offering {
         /// A candidate has caught up once this zxid is in its log.
         zxid: Zxid,
-        /// For each candidate, whether it has accepted.
-        candidates: BTreeMap<ServerId, bool>,
+        candidates: BTreeMap<ServerId, OfferState>,
     },
     Draining {
         /// `None`: the other voters elect one.
@@ -255,7 +261,7 @@ impl Leader {
                 && to.is_none_or(|to| to == learner.server)
                 && self.check_successor(learner.server, ctx).is_ok();
             if is_candidate {
-                candidates.insert(learner.server, false);
+                candidates.insert(learner.server, OfferState::Pending);
                 let offer = HandOverMessage::Offer(offer_number(ctx.now));
                 ctx.send(*link, offer.to_packet());
             }
@@ -273,9 +279,9 @@ impl Leader {
             && offer_number(hand_over.since) == number
             && let Phase::Offering { candidates, .. } = &mut hand_over.phase
             && let Some(learner) = self.links.get(&link)
-            && let Some(has_accepted) = candidates.get_mut(&learner.server)
+            && let Some(state) = candidates.get_mut(&learner.server)
         {
-            *has_accepted = true;
+            *state = OfferState::Accepted;
         }
     }
 
@@ -321,7 +327,7 @@ impl Leader {
                 }
 
                 let has_waited = ctx.now >= hand_over.since + STRAGGLER_WAIT;
-                let has_accepted = |id| candidates.get(&id) == Some(&true);
+                let has_accepted = |id| candidates.get(&id) == Some(&OfferState::Accepted);
                 // A leader whose disk hangs or is stalled cannot take part in the next epoch, and
                 // sets `needs_quorum`. The successor could not establish that epoch unless the
                 // followers are a quorum by themselves.
@@ -365,13 +371,15 @@ impl Leader {
     fn choose(
         &self,
         zxid: Zxid,
-        candidates: &BTreeMap<ServerId, bool>,
+        candidates: &BTreeMap<ServerId, OfferState>,
         has_waited: bool,
     ) -> Option<ServerId> {
         let count = if has_waited { candidates.len() } else { 1 };
         let mut best = candidates.iter().rev().take(count);
-        best.find(|(server, has_accepted)| **has_accepted && self.acked(**server) >= Some(zxid))
-            .map(|(server, _)| *server)
+        best.find(|(server, state)| {
+            **state == OfferState::Accepted && self.acked(**server) >= Some(zxid)
+        })
+        .map(|(server, _)| *server)
     }
 
     /// Whether the leader's own clients have all their responses, and the next leader has all
