@@ -3,7 +3,7 @@
 //!
 //! The history changes in a planned restore, and also when an ensemble has lost its data. The
 //! command cannot tell which, and a warning in one night's log is easily missed. So the old backup
-//! gets a **marker**, a file that the operator deletes, and each run reports the markers that it
+//! gets a marker, a file that the operator deletes, and each run reports the markers that it
 //! finds.
 
 use std::fs::{self, File};
