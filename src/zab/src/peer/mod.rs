@@ -878,6 +878,12 @@ impl Peer {
         self.disk.record()
     }
 
+    /// The standing by which this server acts, which may differ from the one in the record.
+    #[cfg(test)]
+    pub(crate) fn standing(&self) -> proto::additions::standing::MemberStanding {
+        self.disk.standing()
+    }
+
     pub fn log(&self) -> &LogShape {
         self.disk.log()
     }

@@ -100,7 +100,7 @@ pub(super) struct Cluster {
     /// All transactions that any server has delivered. Each server has to deliver the same ones.
     pub(super) history: Vec<Zxid>,
     pub(super) established: BTreeMap<Epoch, i64>,
-    links: BTreeMap<LinkId, (i64, LinkId)>,
+    pub(super) links: BTreeMap<LinkId, (i64, LinkId)>,
     dials: Vec<(i64, ServerId)>,
     cut_off: BTreeSet<i64>,
     /// Servers whose quorum port drops all packets.
@@ -341,9 +341,13 @@ impl Cluster {
         let node = self.nodes.get_mut(&id).unwrap();
         let Some(peer) = &mut node.peer else { return };
         let mut out = Vec::new();
+        let mut status = peer.status();
         peer.step(self.now, input, &mut out);
         for output in out {
-            self.record_output(id, &output);
+            self.record_output(id, status, &output);
+            if let Output::Became(next) = output {
+                status = next;
+            }
             self.act(id, output);
         }
         self.record_conditions(id);

@@ -2,7 +2,7 @@
 
 use proto::additions::standing::MemberStanding;
 
-use super::Topic::{Packets, Votes, Writes};
+use super::Topic::{Invitations, Packets, Votes, Writes};
 use super::*;
 use crate::identity::Exclusion;
 use crate::tests::cluster::Store;
@@ -246,10 +246,14 @@ fn stale_volume() {
     );
     transcript.step(
         "Server 3 starts, and forms a quorum with server 1. Server 2 stores the lost standing before
-        the snapshot replaces the files, and `Intact` before entering the epoch.",
+        the snapshot replaces the files, and `Intact` before entering the epoch. The vote returns once that epoch is stored.",
         &[Writes],
         |cluster| {
-            cluster.start(3); cluster.until_served_by(&[1, 2, 3]); assert_eq!(cluster.nodes[&2].store.tree.len(), 3); }, );
+            cluster.start(3);
+            cluster.until_served_by(&[1, 2, 3]);
+            assert_eq!(cluster.nodes[&2].store.tree.len(), 3);
+        },
+    );
     transcript.step(
         "Server 3 crashes. The vote of server 2 counts again.",
         &[],
@@ -287,7 +291,7 @@ fn lost_majority() {
     transcript.step(
         "Server 3 starts, and is lost too. Server 1 invites the others, and needs the promises of
         all voters. The leader skips 1,000 epochs, which the lost voters may have used.",
-        &[Votes],
+        &[Invitations, Packets],
         |cluster| {
             cluster.start(3);
             cluster.until_served_by(&[1, 2, 3]);
@@ -335,8 +339,10 @@ fn newest_copy() {
     );
     transcript.step(
         "Server 3 starts. An intact quorum now waits for the copy, so server 1 invites both. The leader
-        skips 1,000 epochs, which the ensemble may have used after the backups were taken.",
-        &[Votes],
+        skips 1,000 epochs, which the ensemble may have used after the backups were taken. Once both have
+        promised, the files of server 1 no longer count as a copy, but server 1 stays lost until the
+        new epoch is stored.",
+        &[Invitations, Packets],
         |cluster| {
             cluster.start(3);
             cluster.until_served_by(&[1, 2, 3]);

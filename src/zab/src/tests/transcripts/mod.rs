@@ -25,7 +25,7 @@ struct Transcript {
 impl Transcript {
     /// Begins a page with what is at stake, and with the state of the servers.
     fn new(title: &str, introduction: &str, mut cluster: Cluster) -> Transcript {
-        cluster.recorder = Some(Recorder::default());
+        cluster.recorder = Some(Recorder::new(&cluster));
         let page = format!(
             "# {title}\n\n{}\nA test records this page. [How to read a transcript](../PROTOCOL.md#transcripts).\n\n{}",
             wrap(introduction),

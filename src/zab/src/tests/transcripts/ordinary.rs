@@ -97,7 +97,7 @@ fn trunc() {
     );
     transcript.step(
         "A partition cuts server 3 off, just before the proposal 1.2. The others elect server 2.",
-        &[],
+        &[Writes],
         |cluster| {
             cluster.cut_off(3);
             cluster.commit(1);
@@ -226,13 +226,18 @@ fn sync() {
     );
     transcript.step(
         "Server 3 wakes up, and still takes itself for the leader. A client calls `sync` again. A
-        response would let that client read a tree without 2.1. But nobody answers the pings, so
-        server 3 never responds as the leader of epoch 1.",
-        &[],
+        response would let that client read a tree without 2.1. But nobody answers the pings.",
+        &[Pings],
         |cluster| {
             cluster.nodes.get_mut(&3).unwrap().peer = frozen;
             cluster.input(3, Input::SyncHere(z(1, 1)));
             assert_eq!(cluster.peer(3).pending_sync_count(), 1);
+        },
+    );
+    transcript.step(
+        "Server 3 gives up its role, and so never responds as the leader of epoch 1.",
+        &[],
+        |cluster| {
             cluster.until("a rejoin", |cluster| cluster.peer(3).delivered() == z(2, 1));
             assert_eq!(responses(cluster), 1);
         },

@@ -20,6 +20,8 @@ use crate::tests::*;
 pub(super) enum Topic {
     /// Notifications on the election port, without resends.
     Votes,
+    /// Only those notifications with which a leader invites the others.
+    Invitations,
     /// Packets on the quorum port, without pings.
     Packets,
     Pings,
@@ -55,6 +57,16 @@ struct Letters {
 }
 
 impl Recorder {
+    /// The first table shows the stored standings, so the steps show only changes from those.
+    pub(super) fn new(cluster: &Cluster) -> Recorder {
+        let mut recorder = Recorder::default();
+        for (id, node) in &cluster.nodes {
+            let standing = unusual_standing(node.store.record.standing);
+            recorder.conditions.insert(*id, Vec::from_iter(standing));
+        }
+        recorder
+    }
+
     pub(super) fn begin_step(&mut self, topics: &[Topic]) {
         self.topics = topics.to_vec();
         self.last_notifications.clear();
@@ -128,7 +140,9 @@ impl Cluster {
         to: i64,
         said: &Notification,
     ) {
-        if !self.shows(Topic::Votes) {
+        let invites = said.trailer.as_ref().is_some_and(|trailer| trailer.invites);
+        let is_shown = self.shows(Topic::Votes) || (invites && self.shows(Topic::Invitations));
+        if !is_shown {
             return;
         }
 
@@ -137,8 +151,10 @@ impl Cluster {
         parts.extend(describe_trailer(trailer, to, &self.nodes[&to].store));
         let text = parts.join("; ");
 
+        // The same vote in a later round counts as a resend.
+        let content = text.replace(&format!(" in round {}", said.election_epoch), "");
         let last = &mut self.recorder.as_mut().unwrap().last_notifications;
-        if last.insert((from, to), text.clone()).as_ref() != Some(&text) {
+        if last.insert((from, to), content.clone()) != Some(content) {
             self.add_line(from, Some(to), text);
         }
     }
@@ -164,7 +180,8 @@ impl Cluster {
         }
     }
 
-    pub(in crate::tests) fn record_output(&mut self, id: i64, output: &Output) {
+    /// Records an output of a server that had this status until then.
+    pub(in crate::tests) fn record_output(&mut self, id: i64, status: Status, output: &Output) {
         if self.recorder.is_none() {
             return;
         }
@@ -174,16 +191,28 @@ impl Cluster {
             Output::Became(Status::Following(leader)) => format!("follows {leader}"),
             Output::Became(Status::Looking) => {
                 let peer = self.nodes.get_mut(&id).unwrap().peer.as_mut().unwrap();
+                let verb = if status == Status::Looking {
+                    "restarts its election"
+                } else {
+                    "ends its role"
+                };
                 match peer.take_role_end() {
                     Some(RoleEnd::Failure(why) | RoleEnd::NoContact(why)) => {
-                        format!("ends its role: {why}")
+                        format!("{verb}: {why}")
                     }
-                    Some(RoleEnd::Successor(next)) => format!("ends its role: {next} leads next"),
+                    Some(RoleEnd::Successor(next)) => format!("{verb}: {next} leads next"),
                     None => return,
                 }
             }
             Output::Serve { epoch, .. } => format!("serves in epoch {}", epoch.0),
             Output::Deliver(to) if self.shows(Topic::Writes) => format!("applies {}", short(*to)),
+            Output::Send(link, packet)
+                if packet.kind == PacketKind::PING
+                    && self.shows(Topic::Pings)
+                    && !self.links.contains_key(link) =>
+            {
+                "sends PING on links that the followers have closed".to_owned()
+            }
             Output::PausePrep => "pauses new writes".to_owned(),
             Output::SyncedHere => "responds to the sync".to_owned(),
             _ => return,
@@ -196,6 +225,22 @@ impl Cluster {
         let (Some(recorder), Some(peer)) = (&mut self.recorder, &self.nodes[&id].peer) else {
             return;
         };
+
+        // A lost server acts as intact as soon as the write of its current epoch is queued, behind
+        // the leader's data. But the server neither acknowledges nor votes before that write
+        // completes, so the transcript shows the change only then.
+        let is_entering_epoch = self.nodes[&id].store.current < peer.current_epoch();
+        if is_entering_epoch
+            && peer.standing() == MemberStanding::Intact
+            && recorder
+                .conditions
+                .get(&id)
+                .into_iter()
+                .flatten()
+                .any(|old| old.starts_with("standing Lost"))
+        {
+            return;
+        }
 
         let now = conditions(peer);
         let before = recorder.conditions.insert(id, now.clone());
@@ -211,7 +256,7 @@ impl Cluster {
 
 /// What is unusual about a server. The driver raises alarms for most of these.
 fn conditions(peer: &Peer) -> Vec<String> {
-    let standing = peer.record().standing;
+    let standing = peer.standing();
     let exclusion = peer.exclusion().map(|exclusion| match exclusion {
         Exclusion::Outnumbered(others) => format!("excluded: {} are foreign", list(&others)),
         Exclusion::Forked(others, fork) => {
@@ -224,7 +269,7 @@ fn conditions(peer: &Peer) -> Vec<String> {
     let waits = |voter| format!("starts no new ensemble: {voter} has data");
 
     let conditions = [
-        (standing != MemberStanding::Intact).then(|| describe_standing(standing)),
+        unusual_standing(standing),
         exclusion,
         peer.voter_with_data().map(waits),
         peer.may_have_lost_writes()
@@ -288,7 +333,7 @@ fn describe_packet(packet: &QuorumPacket) -> String {
                 format!("last zxid {zxid}")
             };
             match packet.number().unwrap() {
-                -1 => format!("{kind} (had accepted the epoch before, {last})"),
+                -1 => format!("{kind} (had already accepted this epoch, {last})"),
                 current => format!("{kind} (current epoch {current}, {last})"),
             }
         }
@@ -337,13 +382,18 @@ fn describe_record(record: &MemberRecord, letters: &mut Letters) -> [String; 3] 
     [
         format!("identity {}", letters.identity(record)),
         format!("timeline {}", letters.timeline(record)),
-        describe_standing(record.standing),
+        format!("standing {}", describe_standing(record.standing)),
     ]
+}
+
+fn unusual_standing(standing: MemberStanding) -> Option<String> {
+    (standing != MemberStanding::Intact)
+        .then(|| format!("standing {}", describe_standing(standing)))
 }
 
 /// The standing as `PROTOCOL.md` names it, without the identity of a copy.
 fn describe_standing(standing: MemberStanding) -> String {
-    let text = format!("standing {standing:?}");
+    let text = format!("{standing:?}");
     match standing.copy_of() {
         Some(ensemble) => text.replace(&format!("({ensemble:?})"), ""),
         None => text,
@@ -384,12 +434,24 @@ fn letter<T: Copy + PartialEq>(seen: &mut Vec<T>, value: T) -> char {
     ('a'..='z').nth(index).unwrap()
 }
 
-/// A table of what each server does, and has on its disk.
+/// A table of what each server does, and has on its disk. The standings have a column only if some
+/// server is not intact.
 pub(super) fn describe_servers(cluster: &mut Cluster) -> String {
     let letters = &mut cluster.recorder.as_mut().unwrap().letters;
-    let mut text = "| Server | State | Current epoch | Log | Applied | Identity | Timeline |\n\
-                    |---|---|---|---|---|---|---|\n"
-        .to_owned();
+    let mut standings = cluster
+        .nodes
+        .values()
+        .map(|node| node.store.record.standing);
+    let shows_standing = standings.any(|standing| standing != MemberStanding::Intact);
+    let (heading, rule) = if shows_standing {
+        (" Standing |", "---|")
+    } else {
+        ("", "")
+    };
+    let mut text = format!(
+        "| Server | State | Current epoch | Log | Applied | Identity | Timeline |{heading}\n\
+         |---|---|---|---|---|---|---|{rule}\n"
+    );
     for (id, node) in &cluster.nodes {
         let store = &node.store;
         let state = match node.peer.as_ref().map(Peer::status) {
@@ -404,12 +466,16 @@ pub(super) fn describe_servers(cluster: &mut Cluster) -> String {
         let entries = store.log.iter().map(|txn| short(txn.zxid));
         let log = Vec::from_iter(snapshot.into_iter().chain(entries)).join(", ");
         text += &format!(
-            "| {id} | {state} | {} | {log} | {} | {} | {} |\n",
+            "| {id} | {state} | {} | {log} | {} | {} | {} |",
             store.current.0,
             short(store.tree_zxid),
             letters.identity(&store.record),
             letters.timeline(&store.record),
         );
+        if shows_standing {
+            text += &format!(" {} |", describe_standing(store.record.standing));
+        }
+        text.push('\n');
     }
     text
 }
