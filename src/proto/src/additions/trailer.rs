@@ -64,8 +64,8 @@ pub struct MemberSummary {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NotificationTrailer {
     pub sender: MemberSummary,
-    /// The sender leads, and invites the receiver to follow without a quorum of votes. Only a leader
-    /// that does not serve yet sets this, if it leads from a copy or with the help of lost voters.
+    /// The sender leads, and invites the receiver to follow without a quorum of votes. A leader
+    /// sets this only until it serves, and only if it leads from a copy or needs lost voters.
     pub invites: bool,
     /// Set only with `invites`: the voters that have lost data are no quorum, so they cannot have
     /// committed a write among themselves.
