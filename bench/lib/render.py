@@ -49,6 +49,7 @@ DELAYER_CORES = Metric("cost of delaying", " cores", itemgetter("delayer_cores")
 # The chart's columns. They include the workloads that gain little.
 CHART = {
     "Throughput: longer is better": [
+        ("ensemble/java-client", THROUGHPUT, "Stock Java client, 90 % reads, pipelined"),
         ("ensemble/get", THROUGHPUT, "Pipelined reads"),
         ("ensemble/set", THROUGHPUT, "Pipelined writes"),
         ("ensemble/set-synchronous", THROUGHPUT, "Writes from 50 synchronous clients"),
@@ -66,8 +67,13 @@ SUSTAINED_CHART = {
     "ensemble/set": ("sustained/set", THROUGHPUT, "Pipelined writes, sustained"),
     "ensemble/steady": ("sustained/steady", P99_MS, f"p99 latency at {SUSTAINED_RATE:,} requests/s, sustained"),
 }
-# The README shows these events of `--pauses`, and the one in which Ferrokeeper is least ahead.
-README_PAUSES = ("pauses/lost", "pauses/expiry")
+# The workloads whose speedup stands above the chart.
+HEADLINES = {
+    "ensemble/java-client": (
+        "**With the stock Java client, Ferrokeeper serves {} times as many requests as ZooKeeper** (90 % reads)."
+    ),
+    "ensemble/get": "**With our own load generator, it serves {} times as many reads.**",
+}
 BROKEN_OFF_RANGE = f" ({WAIT_MS_MAX:,} to {WAIT_MS_MAX:,})"
 FAULTS = {"killed": "killed", "terminated": "stopped by SIGTERM", "frozen": "frozen"}
 
@@ -110,8 +116,7 @@ def files(directory, root=None):
         pages = {
             root / "README.md": {
                 "chart": results.chart_block("src/handbook/"),
-                "failover": paragraphs(failover_block(elections), fleets and fleets.summary()),
-                "pauses": paragraphs(pauses and pauses.summary()),
+                "failover": failover_block(elections),
             },
             root / "src/handbook/quick-start.md": {"chart": results.chart_block("")},
             root / "src/handbook/performance.md": {
@@ -263,34 +268,33 @@ class Results:
         return Bar(kind, value, quantity(metric, value) + note)
 
     def chart_block(self, handbook):
-        """The chart with its caption. `handbook` is the path from the page to the handbook's directory."""
+        """The chart with headlines and caption. `handbook` is the path from the page to the handbook's directory."""
         figures = " ".join(
             f"{title}: {own.label} against {java.label}."
             for column in self.chart().values()
             for title, (own, java) in column.items()
         )
+        headlines = [
+            text.format(f"{self.speedup(name):.{1 if self.speedup(name) < 10 else 0}f}")
+            for name, text in HEADLINES.items()
+            if self.has_both(name)
+        ]
         cores = self.setup["cpu"].partition(" x ")[0]
-        subject = "These figures"
-        if self.sustained:
-            elsewhere = "" if self.sustained.setup["cpu"] == self.setup["cpu"] else " That run was on another machine."
-            differs = self.sustained.build() != self.build()
-            subject = f"{self.sustained.summary(differs)}{elsewhere}\n{'The others' if differs else 'All figures'}"
-        if self.is_optimised():
-            build = (
-                f"{subject} are from {self.build()}. The quick start saves compile time,\n"
-                f"and makes a server that is [somewhat slower]({handbook}performance.md#the-quick-build)."
-            )
-        else:
-            build = f"{subject} are from the build that the quick start makes."
         # Not wrapped, because `ferrokeeper help` needs each link on one line.
-        caption = (
-            f"Three members and the load generator share one machine with {cores} cores, with fsync on.\n"
-            "Each pair of bars is a separate measurement: throughput at saturation, and latency at a low load. Pipelined\n"
-            f"means that each of 50 clients keeps 20 requests in flight.\n{build}\n"
-            f"See the [conditions, ranges and all other results]({handbook}performance.md)."
-        )
+        caption = [
+            f"Three members and all clients share one machine with {cores} cores, with fsync on and {self.build()}.",
+            "Pipelined: 50 clients with 20 requests in flight each. "
+            f"[All conditions and results]({handbook}performance.md).",
+        ]
+        if self.sustained and self.sustained.build() != self.build():
+            caption.append(f"The sustained figures are from {self.sustained.build()}.")
+        if self.sustained and self.sustained.setup["cpu"] != self.setup["cpu"]:
+            caption.append("The sustained run was on another machine.")
         picture = f"![Ferrokeeper against {self.names[JAVA]}. {figures}]({handbook}pictures/comparison.svg)"
-        return paragraphs(picture, caption)
+        return paragraphs("\n".join(headlines), picture, "\n".join(caption))
+
+    def speedup(self, name):
+        return THROUGHPUT.of(self.rounds(name, FERRO)) / THROUGHPUT.of(self.rounds(name, JAVA))
 
     def handbook(self):
         sections = [wrap(self.method(self.measured))]
@@ -451,10 +455,9 @@ class SustainedResults(Results):
     def handbook(self):
         return paragraphs("## Sustained load", self.report("pictures/sustained.svg"))
 
-    def summary(self, with_build=True):
+    def summary(self):
         run = f"one run of {self.setup['seconds']:g} s on {self.setup['znodes']:,} znodes"
-        build = f", with {self.build()}" if with_build else ""
-        return f"The sustained figures are from {run}{build}."
+        return f"The sustained figures are from {run}, with {self.build()}."
 
     def report(self, picture, with_steal=False):
         setup = self.setup
@@ -532,22 +535,6 @@ class PauseResults(Results):
     def handbook(self):
         picture = "![The longest wait of other clients in each event. The table has the figures.](pictures/pauses.svg)"
         return paragraphs(picture, self.figures(self.rows), self.notes(self.rows), self.method())
-
-    def summary(self):
-        """The README's table."""
-
-        def waits(row):
-            return [WAIT.of(self.rounds(row.name, kind)) for kind in (JAVA, FERRO)]
-
-        compared = [row for row in self.rows if self.has_both(row.name)]
-        worst = max(compared, key=lambda row: waits(row)[1] / waits(row)[0])
-        shown = [row for row in compared if row.name in README_PAUSES and row != worst] + [worst]
-        body = [[row.title, *(at_least(wait) + quantity(WAIT, wait) for wait in waits(row))] for row in shown]
-        return paragraphs(
-            table(["longest wait of other clients when", self.names[JAVA], self.names[FERRO]], body),
-            f"The last row is the least favourable of [{len(compared)} events](src/handbook/performance.md#large-events), "
-            f"measured at a standalone server\nwith {self.build()}.",
-        )
 
     def page(self):
         header = "<!-- Generated by `bench/compare --render` from results.json. -->\n# Large events"
@@ -643,19 +630,6 @@ class Fleets:
 
     def event(self, row, kind, event):
         return next((result for result in self.results(row, kind) if result["event"] == event), None)
-
-    def summary(self):
-        """The README's paragraph."""
-        outcomes = [
-            f"{self.names[kind]}: {back(result)}, {result['expired']:,} sessions expired."
-            for kind in (JAVA, FERRO)
-            if (result := self.event(FLEET, kind, "all_restart"))
-        ]
-        return outcomes and wrap(
-            f"[One larger run](bench/results/fleet/README.md), at commit {self.setup['commit']}, "
-            f"killed and restarted all {FLEET.members} members under "
-            f"{FLEET.sessions:,} clients, and measured the time until all clients were back. {' '.join(outcomes)}"
-        )
 
     def page(self):
         setup = self.setup

@@ -32,7 +32,7 @@ TIERS = {
 COSTLY = {"slow", "java", "root", "docker", "tcpdump", "tracepoints", "micromamba"}
 MARKERS = {
     **TIERS,
-    "row(name)": "counts in this row of the README's table of clients",
+    "row(name)": "counts in this row of the table of clients in compat-tests/README.md",
     "output": "compares the output of commands with the README or the handbook",
     "seeded": "draws its inputs from SEED, which `explore` varies",
     "slow": "takes a minute or more, and so starts first",
@@ -43,7 +43,7 @@ MARKERS = {
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--tier", choices=TIERS, action="append", help="default: all but release")
-    parser.addoption("--row", choices=ROWS, help="one row of the README's table of clients, from any tier")
+    parser.addoption("--row", choices=ROWS, help="one row of the table of clients in README.md, from any tier")
     parser.addoption("--renew-output", action="store_true", help="the tests marked `output` rewrite stale pages")
     parser.addoption("--no-skips", action="store_true", help="a skipped test fails")
     parser.addoption("--totals", metavar="FILE", help="writes the number of cases, the failed ones, and the records")

@@ -1,4 +1,4 @@
-"""The rows of the README's table of clients and products.
+"""The rows of the table of clients and products in compat-tests/README.md.
 
 A test joins a row with `@pytest.mark.row(NAME)`, and reports its version through the fixture `describe_row`. A test that
 repeats the same cases, such as over TLS, gets no marker.

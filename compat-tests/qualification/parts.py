@@ -4,7 +4,7 @@
   SUITE         runs the tests of one area, from all tiers, on the candidate: {suites}
   reproduce     compiles a clone in another directory, and compares the bytes
   soak [HOURS]  runs the soak with 32 apparent cores, by default for two hours
-  page          writes the results into the handbook and the README
+  page          writes the results into the handbook and compat-tests/README.md
   publish       makes target/qualified, if every part has passed on the candidate
 
 Each part replaces its own result in compat-tests/qualification/results.
@@ -36,7 +36,7 @@ from qualification.result import PARTS, RESULTS, SUITES, Result, missing_parts, 
 # The code that the part `workspace` compiles and tests, without the simulators, which are tests themselves.
 SOURCES = ("Cargo.*", ".cargo", "jute", "bench/src", "src", ":!src/sim", ":!src/handbook/pictures", ":!*.md")
 # What the step `page` writes. Parts may run before these files are committed.
-GENERATED = ("README.md", "src/handbook/testing.md", "src/handbook/pictures")
+GENERATED = ("compat-tests/README.md", "src/handbook/testing.md", "src/handbook/pictures")
 # These would make a test check less, or another server.
 OVERRIDES = re.compile(
     "SERVER|MIX|JVMFLAGS|SUITE_ARGS|PYTEST_ADDOPTS|UPDATE_GOLDEN|(ZK|KAFKA|SOLR|HBASE|CURATOR)_VERSION"
@@ -138,7 +138,7 @@ class Qualification:
 
     def save(self, part: str, result: Result) -> None:
         result.write(self.results, part)
-        # The part `workspace` checks that the README agrees with this result, and may run before the step `page`.
+        # The part `workspace` checks that the table of clients agrees with this result, and may run before `page`.
         if part == "clients":
             evidence.README.write_text(evidence.readme({part: result}))
 

@@ -65,7 +65,8 @@ def shell(sandbox):
 
 @pytest.mark.java
 def test_quick_start_builds_and_passes_its_tests(shell):
-    build, test = [block.code for block in blocks(ROOT / "README.md") if block.section == "quick-start"][:2]
+    sections = ("quick-start", "run-the-tests")
+    build, test = [block.code for block in blocks(ROOT / "README.md") if block.section in sections]
 
     # The default ports may be taken on this machine. The tests start servers on other ports.
     assert build.endswith("-- server\n")

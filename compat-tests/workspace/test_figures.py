@@ -31,9 +31,13 @@ def test_pages_follow_a_changed_result(render, tmp_path):
     shutil.copy(RESULTS / "elections.json", tmp_path)
     results = json.loads((RESULTS / "results.json").read_text())
     results["rows"]["ensemble/set"]["ferrokeeper"] = [{"per_second": rate} for rate in (2e9, 5.0, 987_654_321.0)]
+    for kind, rate in (("ferrokeeper", 75), ("java", 10)):
+        for result in results["rows"]["ensemble/java-client"][kind]:
+            result["per_second"] = rate
     (tmp_path / "results.json").write_text(json.dumps(results))
     files = render.files(tmp_path, ROOT)
     assert "988,000,000/s (5 to 2,000,000,000)" in files[HANDBOOK / "performance.md"]
+    assert "Java client, Ferrokeeper serves 7.5 times as many" in files[ROOT / "README.md"]
     for path in (ROOT / "README.md", HANDBOOK / "quick-start.md", HANDBOOK / "pictures/comparison.svg"):
         assert "988,000,000/s" in files[path]
 
@@ -50,7 +54,7 @@ def test_chart_has_every_workload_with_bars_in_proportion_to_their_labels(render
         assert own_width / java_width == pytest.approx(own / java, rel=0.03)
 
 
-def test_readme_shows_a_fleet_that_did_not_recover(render, tmp_path):
+def test_results_show_a_fleet_that_did_not_recover(render, tmp_path):
     for name in ("results.json", "elections.json"):
         shutil.copy(RESULTS / name, tmp_path)
     keys = "sessions disconnects unharmed pause_s back_s servers_cpu_s clients_cpu_s rss_bytes steal_percent".split()
@@ -59,7 +63,6 @@ def test_readme_shows_a_fleet_that_did_not_recover(render, tmp_path):
     (tmp_path / "fleet").mkdir()
     (tmp_path / "fleet/results.json").write_text(json.dumps(saved))
     files = render.files(tmp_path, ROOT)
-    assert "1,234 not back after 90 s, 56 sessions expired" in files[ROOT / "README.md"].replace("\n", " ")
     assert "| 1,234 not back after 90 s |" in files[tmp_path / "fleet/README.md"]
 
 
@@ -84,7 +87,7 @@ def test_chart_prefers_sustained_figures_and_names_their_build(render, tmp_path,
     readme = files[ROOT / "README.md"]
     assert "Pipelined writes, sustained: 4,320/s against 1,230/s" in readme and "Pipelined writes:" not in readme
     assert build in readme
-    assert ("That run was on another machine" in readme) == bool(machine)
+    assert ("The sustained run was on another machine" in readme) == bool(machine)
     assert "(pictures/sustained.svg)" in files[HANDBOOK / "performance.md"]
     assert "10000 ms" in ElementTree.fromstring(files[HANDBOOK / "pictures/sustained.svg"]).itertext()
 
