@@ -14,14 +14,19 @@ const INTRODUCTION: &str = "\
 <!-- All but the meanings is generated: UPDATE_HANDBOOK=1 cargo test -p config reference -->
 # Settings
 
-These are all the settings of `zoo.cfg`. A [reload](reload-settings.md) applies those marked (reload), and the
-others need a restart. Check the file first: `ferrokeeper config check zoo.cfg`.
+This page lists all settings of `zoo.cfg`, with their defaults. After you edit the file, check it with
+`ferrokeeper config check zoo.cfg`, and restart the server.
 
-Most settings also work as Java system properties, on the command line or in `JVMFLAGS`: `-Dzookeeper.NAME=VALUE`. The
-file takes precedence. Settings marked (file) work only in the file, and those marked (-D) are properties without the
-prefix `zookeeper.`.
+You can also give most settings as Java system properties, on the command line or in `JVMFLAGS`: `-Dzookeeper.NAME=VALUE`.
+If a setting is both in `zoo.cfg` and in a property, the value in `zoo.cfg` is used.
 
-After a change of a setting marked (unverified), a member cannot tell whether it [may stop](health.md#the-outlook-is-unknown-after-a-change).
+Some settings have marks after their names:
+
+- (reload): you can change the setting without a restart, by [reloading the configuration](reload-settings.md).
+- (file): the setting works only in `zoo.cfg`, and not as a system property.
+- (-D): the system property has no prefix `zookeeper.`, as in `-Djute.maxbuffer=VALUE`.
+- (unverified): a running member cannot test a new value in advance. After you edit such a setting, the check of whether
+  the member may safely be restarted gives [the result `unknown`](health.md#the-outlook-is-unknown-after-a-change).
 ";
 
 /// The defaults that the value which `build` passes to the reader would not explain.
@@ -176,7 +181,7 @@ fn without_effect(keys: &[Key], page: &mut String) {
     let silent = silent.join(", ");
     writeln!(
         page,
-        "\nThese concern only a JVM or a client, and are ignored without a warning: {silent}."
+        "\nThe server silently ignores these settings, which concern only a JVM or a client: {silent}."
     )
     .unwrap();
 }
