@@ -65,6 +65,7 @@ listens() { (: < "/dev/tcp/$1/$2") 2> /dev/null; }
 client_ports() { nsenter --net="/run/netns/$1" ss --no-header -ltn | awk '$4 ~ /:218.$/ { print $4 }' | sort | xargs; }
 
 # The server holds the lock of the PID file while it runs. As with Type=notify, a start waits for the ports.
+# `enable` stands for `enable --now`, and leaves the file /etc/systemd/enabled on the machine.
 systemctl() {
   local pid_file=$SITE/${MACHINE-}/pid
   case $* in
@@ -73,6 +74,7 @@ systemctl() {
   esac
   case $1 in
     start | enable)
+      if [ "$1" = enable ]; then touch "$SITE/$MACHINE/systemd/enabled"; fi
       exec 9> "$pid_file"
       flock --nonblock 9
       (

@@ -18,6 +18,8 @@ record lost-quorum continue-from-a-survivor compare
 follow lost-quorum continue-from-a-survivor decide
 follow lost-quorum continue-from-a-survivor
 expect_value /app data zk1 zk2 zk3
+# The replacement machine would start the server after a reboot.
+[ -e zk3/systemd/enabled ]
 
 crash zk2 zk3
 # shellcheck disable=SC2034 # The procedure reads them.

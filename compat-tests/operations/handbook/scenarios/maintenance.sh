@@ -16,6 +16,7 @@ cat zk{1,2,3}/pid >> pids
 install_on() { ssh "$1" systemctl restart; }
 export file=new
 follow upgrade upgrade-an-ensemble
+ferrokeeper restore backup-before-upgrade --verify
 [ "$(sort -u pids zk{1,2,3}/pid | wc -l)" = 9 ]
 
 follow move-clients change-the-leader
