@@ -99,9 +99,15 @@ def conditions(result: Result) -> str:
 
 def soak(result: JsonObject, chart: str) -> str:
     faults = ", ".join(f"{name.replace('_', ' ')} {count}" for name, count in result["faults"].items())
-    text = f"The soak ran for {result['hours']:.1f} hours, and checked {result['operations_checked']:,} operations."
+    text = (
+        "The soak is a test in which three members serve clients while one fault after another is injected. It ran for "
+        f"{result['hours']:.1f} hours, and checked the results of {result['operations_checked']:,} operations."
+    )
     if "cores" in result:
-        text += f" Its members had {result['cores']} apparent cores and {result['client_threads']} client threads each."
+        text += (
+            f" To imitate a large host, each member was told that the machine has {result['cores']} cores, and so ran "
+            f"{result['client_threads']} threads for serving clients."
+        )
     rows = [
         [f"{name} ({measure['unit']})", sid, *(f"{drift[key]:g}" for key in ("early", "late", "allowed"))]
         for name, measure in result["measures"].items()
@@ -109,7 +115,7 @@ def soak(result: JsonObject, chart: str) -> str:
     ]
     return "\n\n".join(
         [
-            wrap(f"{text} Its faults: {faults}."),
+            wrap(f"{text} The faults, which a table below explains, were injected this many times: {faults}."),
             table(["At rest", "Member", "Early", "Late", "Allowed"], rows),
             f"![memory, descriptors, threads, disk and latency during the soak]({chart})",
         ]

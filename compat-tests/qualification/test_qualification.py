@@ -137,7 +137,7 @@ def test_corrected_page_keeps_all_results(project):
     assert f"| clients | passed | {built} |" in page
     assert "| 7 cases, 1,234 faults |" in page
     assert "| memory (MiB) | 1 | 30 | 31 | 34 |" in page
-    assert "32 apparent cores and 16 client threads" in " ".join(page.split())
+    assert "has 32 cores, and so ran 16 threads" in " ".join(page.split())
 
 
 def test_results_do_not_count_for_another_program(project):
