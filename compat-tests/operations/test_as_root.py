@@ -229,6 +229,11 @@ def test_config_check_does_not_call_a_new_volume_valid(sandbox, run, on_new_volu
     refused = run("config", "check", member.config, check=False)
     assert refused.returncode == 2 and f"{finding}/ferrokeeper" in refused.stdout.partition("Errors:")[2]
 
+    # As after a join under root, and the same `chown`.
+    (member.data / "version-2").mkdir(mode=0o755)
+    refused = check_as_user(sandbox, member)
+    assert refused.returncode == 2 and "Permission denied" in refused.stdout.partition("Errors:")[2]
+
 
 def test_config_check_accepts_roots_volume_that_a_group_may_write(sandbox, on_new_volume):
     """Kubernetes prepares a volume in this way for `fsGroup`."""

@@ -55,7 +55,11 @@ pub fn check(
         Ok((config, findings)) => {
             let user = Uid::effective();
             let owners = data_owners(&config);
-            is_in_servers_place = owners.iter().any(|owner| user.is_root() || *owner == user);
+            // The user of dataDir counts too, for whom a tool under root may have made version-2.
+            let owns_data_dir = owner_of(&config.data_dir) == Some(user);
+            is_in_servers_place = owners
+                .iter()
+                .any(|owner| user.is_root() || *owner == user || owns_data_dir);
             let unchecked = unchecked_access(user, &owners);
             [findings, look(&config), Vec::from_iter(unchecked)].concat()
         }
@@ -104,9 +108,12 @@ fn of_service(service: &ServiceFlags) -> impl Iterator<Item = Finding> {
 fn data_owners(config: &Config) -> Vec<Uid> {
     [&config.data_dir, &config.data_log_dir]
         .into_iter()
-        .filter_map(|dir| dir.join("version-2").metadata().ok())
-        .map(|files| Uid::from_raw(files.uid()))
+        .filter_map(|dir| owner_of(&dir.join("version-2")))
         .collect()
+}
+
+fn owner_of(path: &Path) -> Option<Uid> {
+    Some(Uid::from_raw(path.metadata().ok()?.uid()))
 }
 
 /// Root can open every file, and so cannot tell whether a server that runs as another user could.
