@@ -202,6 +202,16 @@ def test_file_for_another_machine_passes_with_a_reservation(sandbox):
     assert status == 0 and FOREIGN_ADDRESS in report.partition("Not checked")[2] and "is valid" not in report
 
 
+def test_missing_myid_names_the_line_of_this_machine(sandbox):
+    lines = {"server.1": "203.0.113.1:2888:3888", "server.2": "127.0.0.1:2888:3888", "server.3": "203.0.113.3:2888:3888"}
+    server = sandbox.server(lines | {"initLimit": 10, "syncLimit": 5}, "ferrokeeper", start=False)
+    server.configure()
+    server.data.mkdir()
+    status, report = check(sandbox, server)
+    assert status == 2 and "this machine has the address of server.2." in report, report
+    assert "cannot listen" not in report
+
+
 def test_myid_is_not_required_on_a_machine_that_is_no_member(sandbox):
     lines = {f"server.{sid}": f"203.0.113.{sid}:2888:3888" for sid in (1, 2, 3)}
     server = sandbox.server(lines | {"initLimit": 10, "syncLimit": 5}, "ferrokeeper", start=False)

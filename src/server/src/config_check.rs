@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use config::{Config, Finding, Impact, ListenAddress, MetricsProvider};
 use net::resolve::resolve;
+use proto::membership::ServerLine;
 use storage::StorageError;
 use storage::java::VERSION_DIR;
 
@@ -22,11 +23,12 @@ pub fn run(config: &Config) -> Vec<Finding> {
     sasl::select_krb5_conf(&config.sasl.kerberos);
 
     let mut found = findings::check(config);
-    for finding in check_ports(config).into_iter().chain(check_data(config)) {
+    // Without its id, the ports would be those of another member.
+    let of_ports = check_missing_id(config).map_or_else(|| check_ports(config), |id| vec![id]);
+    for finding in of_ports.into_iter().chain(check_data(config)) {
         found.retain(|earlier| earlier.text != finding.text);
         found.push(finding);
     }
-    found.extend(check_missing_id(config));
     found.extend(check_root_only_directory(config));
     found
 }
@@ -40,18 +42,21 @@ fn check_missing_id(config: &Config) -> Option<Finding> {
         return None;
     }
 
-    let lines = config.membership.servers.values();
-    let is_member = lines
-        .flat_map(|line| &line.addresses)
-        .map(|at| ListenAddress::new(Some(at.host.as_str()), at.election_port))
-        .any(|address| !address.is_wildcard() && local_address(&address, config).is_ok());
+    let is_local = |line: &&ServerLine| {
+        let mut addresses = (line.addresses.iter())
+            .map(|at| ListenAddress::new(Some(at.host.as_str()), at.election_port));
+        addresses.any(|address| !address.is_wildcard() && local_address(&address, config).is_ok())
+    };
+    let lines = config.membership.servers.values().filter(is_local);
+    let keys = Vec::from_iter(lines.map(|line| format!("server.{}", line.id)));
 
     let text = format!(
-        "{} is missing, although a server.N line names this machine: write that N to the file. If the disk is new, \
-         follow `ferrokeeper help replace-disk`",
-        file.display()
+        "{} is missing, although this machine has the address of {}. If the disk is new, follow `ferrokeeper help \
+         replace-disk`. Otherwise write this member's id to the file",
+        file.display(),
+        keys.join(", ")
     );
-    is_member.then(|| Finding::new(Impact::CannotStart, text))
+    (!keys.is_empty()).then(|| Finding::new(Impact::CannotStart, text))
 }
 
 /// Finds a directory without data in which only root may write, such as a new volume.
