@@ -191,8 +191,9 @@ impl Records {
 /// The text of the alarm `lost_data`, if the operator has let this member join server `source`.
 fn advice_after_join(source: ServerId) -> String {
     format!(
-        "this member waits for the data of server {source}, whose ensemble it has joined. Start server {source}, and \
-         let the other members join it too. If a different server has the right data, stop this member, and run \
+        "this member waits for the data of server {source}, whose ensemble it has joined. If that ensemble serves, \
+         there is nothing to do. Otherwise start server {source}, and let the other members join it too. \
+         If a different server has the right data, stop this member, and run \
          `ferrokeeper ensemble recover zoo.cfg --join HOST`. To start anew without any data, run `ferrokeeper recover \
          zoo.cfg --empty` on all members instead. See `ferrokeeper help lost-quorum`"
     )
