@@ -116,6 +116,7 @@ def test_every_block_is_known():
     sections = ("install-on-one-machine", "set-up-an-ensemble", "uninstall")
     names = {f"{section} {kind}" for section in sections for kind in KINDS} | {"set-up-an-ensemble", "run-zkcleanupsh"}
     names |= {"run-from-the-unpacked-archive archive", "run-from-the-unpacked-archive archive upgrade"}
+    names |= {"put-the-data-on-a-volume-of-its-own"}  # needs a disk: see ensemble/vms/test_package.py
     assert set(procedures("install")) == {f"install {name}" for name in names}
 
 

@@ -55,14 +55,16 @@ def initramfs(module_sandbox, builds, kind):
 
 @pytest.fixture
 def server(network, sandbox, debian, initramfs, kind):
-    """A standalone server that systemd has started, with the znode /kept. The volume was mounted by hand."""
+    """A standalone server that systemd has started, with the znode /kept."""
     guest = Guest(sandbox, 1, initramfs, "ext4", debian)
     [server] = GuestEnsemble(sandbox, [guest])
     guest.power_on()
     guest.wait_booted()
     if kind == "rpm":
         guest.run("sudo rpm --install /packages/base.rpm")
-    guest.run(f"cd /packages/new\n{commands(f'install-on-one-machine {kind}')}\nmount {VOLUME} {DATA}")
+    guest.run(f"cd /packages/new\n{commands(f'install-on-one-machine {kind}')}")
+    # The Debian package also meets a volume that is not in fstab.
+    guest.run(f"mount {VOLUME} {DATA}" if kind == "deb" else commands("put-the-data-on-a-volume-of-its-own"))
     assert (unit(server, "ActiveState"), unit(server, "UnitFileState")) == ("inactive", "disabled")
     server.configure()
     guest.run("systemctl enable --now ferrokeeper")
