@@ -52,7 +52,10 @@ def initramfs(directory: Path, packages: Path | None = None) -> Path:
         shutil.copytree(packages, root / "packages")
     else:
         run("strip", "--strip-debug", "-o", root / "bin/ferrokeeper", FERROKEEPER)
-        run("cp", "--dereference", "--parents", *re.findall(r"\s(/\S+)", run("ldd", FERROKEEPER)), root)
+        # The guest has no ld.so.cache, and so would not find a newer compiler's libraries in their own directory.
+        linked = run("ldd", FERROKEEPER)
+        run("cp", "--dereference", "--parents", *re.findall(r"(?m)^\s+(/\S+)", linked), root)
+        run("cp", "--dereference", *re.findall(r"=> (/\S+)", linked), root / "lib")
     run("cpio", "--create", "--format=newc", "--quiet", "-O", archive, input=run("find", cwd=root), cwd=root)
     shutil.rmtree(root)
     return archive
