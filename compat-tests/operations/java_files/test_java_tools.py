@@ -43,6 +43,11 @@ def run_apaches_zkcleanup(sandbox, server, jvm):
     sandbox.run([script, "-n", "3"], env=variables)
 
 
+def run_our_zkcleanup(sandbox, server, *arguments):
+    script = [ROOT / "docker/bin/zkCleanup.sh", "--config", server.config.parent]
+    sandbox.run([*script, *arguments], env={"FERROKEEPER": FERROKEEPER})
+
+
 @pytest.mark.zkserver_script
 @pytest.mark.parametrize("jvm", ["real", "stand-in", "our-script"])
 def test_zkcleanup_beside_the_running_server(sandbox, server, jvm):
@@ -55,8 +60,7 @@ def test_zkcleanup_beside_the_running_server(sandbox, server, jvm):
     assert (len(old_snapshots), len(old_logs)) == (6, 6)
 
     if jvm == "our-script":
-        script = [ROOT / "docker/bin/zkCleanup.sh", "--config", server.config.parent]
-        sandbox.run([*script, "-n", "3"], env={"FERROKEEPER": FERROKEEPER})
+        run_our_zkcleanup(sandbox, server, "-n", "3")
     else:
         run_apaches_zkcleanup(sandbox, server, jvm)
     # The last log that begins before the oldest snapshot stays.
@@ -68,6 +72,20 @@ def test_zkcleanup_beside_the_running_server(sandbox, server, jvm):
     assert snapshots(server) == old_snapshots[3:], "the stop found files missing"
     shutil.rmtree(server.data / "ferrokeeper")
     assert served(server.start()) == {*names, "last", "later"}
+
+
+@pytest.mark.parametrize("suffix", ["gz", "snappy"])
+def test_zkcleanup_does_not_count_snapshots_that_a_power_cut_has_zeroed(sandbox, server, suffix):
+    for number in range(4):
+        create(server, f"n{number}")
+        take_snapshot(server)
+    assert server.stop() == 0
+    intact = snapshots(server)
+    for zxid in (100, 101, 102):
+        (server.data / f"version-2/snapshot.{zxid:x}.{suffix}").write_bytes(bytes(4096))
+
+    run_our_zkcleanup(sandbox, server, "-n", "3")
+    assert [snapshot for snapshot in intact if snapshot.exists()] == intact[-3:]
 
 
 def test_toolkits_read_the_files_of_the_running_server(sandbox, server):

@@ -23,18 +23,28 @@ pub(crate) fn all_snapshots(data_dir: &Path) -> Result<Numbered, JavaError> {
 
 /// The snapshots that look complete, oldest first.
 ///
-/// An uncompressed file must end like a seal. No checksum is verified.
+/// As for Java, an uncompressed file must end like a seal, and a compressed one must begin like its
+/// format. No checksum is verified.
 pub fn snapshots(data_dir: &Path) -> Result<Numbered, JavaError> {
     let mut found = all_snapshots(data_dir)?;
+    // A reader reports other errors.
     found.retain(|(_, path)| {
-        let is_compressed = path.extension().is_some_and(|e| e == "gz" || e == "snappy");
-        match last_bytes(path) {
-            Ok(end) => is_compressed || end.ends_with(b"\0\0\0\x01/"),
-            // A reader reports other errors.
-            Err(e) => e.kind() != ErrorKind::UnexpectedEof,
-        }
+        looks_complete(path).unwrap_or_else(|e| e.kind() != ErrorKind::UnexpectedEof)
     });
     Ok(found)
+}
+
+fn looks_complete(snapshot: &Path) -> std::io::Result<bool> {
+    let end = last_bytes(snapshot)?;
+    let magic = match snapshot.extension().and_then(|text| text.to_str()) {
+        Some("gz") => b"\x1f\x8b",
+        Some("snappy") => b"\x82S",
+        _ => return Ok(end.ends_with(b"\0\0\0\x01/")),
+    };
+
+    let mut start = [0; 2];
+    File::open(snapshot)?.read_exact_at(&mut start, 0)?;
+    Ok(start == *magic)
 }
 
 /// Identifies a snapshot by its end, where the checksums are.
