@@ -16,5 +16,6 @@ if [ -z "$data_dir" ]; then
   echo "found no dataDir in $file: name the directory of zoo.cfg, as in --config /etc/ferrokeeper" >&2
   exit 1
 fi
-# Under the name `java`, the program runs ZooKeeper's main classes.
-exec -a java "$FERROKEEPER" org.apache.zookeeper.server.PurgeTxnLog "${log_dir:-$data_dir}" "$data_dir" "$@"
+# Under the name `java`, the program runs ZooKeeper's main classes. Without dataLogDir the caller may name a second
+# directory, as with ZooKeeper's script.
+exec -a java "$FERROKEEPER" org.apache.zookeeper.server.PurgeTxnLog ${log_dir:+"$log_dir"} "$data_dir" "$@"

@@ -74,6 +74,16 @@ def test_zkcleanup_beside_the_running_server(sandbox, server, jvm):
     assert served(server.start()) == {*names, "last", "later"}
 
 
+def test_zkcleanup_takes_the_directory_as_an_argument(sandbox):
+    server = sandbox.server(kind="ferrokeeper", admin=True)
+    for number in range(4):
+        create(server, f"n{number}")
+        take_snapshot(server)
+    before = snapshots(server)
+    run_our_zkcleanup(sandbox, server, server.data, "-n", "3")
+    assert snapshots(server) == before[-3:] != before
+
+
 @pytest.mark.parametrize("suffix", ["gz", "snappy"])
 def test_zkcleanup_does_not_count_snapshots_that_a_power_cut_has_zeroed(sandbox, server, suffix):
     for number in range(4):
