@@ -134,8 +134,8 @@ fn loss_at_start(opened: Opened) -> Option<String> {
     });
     Some(format!(
         "version-2 was replaced by older files, cut, or is not mounted: this server had reached zxid {reached} or more. \
-         If you did not mean to go back, stop all servers that were set back, and on each delete the snapshots and logs \
-         written since this start, and put the newer files back{from_state}"
+         If you did not mean to go back, stop all servers that were set back, and on each move away the snapshots and \
+         logs written since this start, and put the newer files back{from_state}"
     ))
 }
 
