@@ -48,8 +48,8 @@ def exporter():
 
 
 def example(section, replacements):
-    """The code block of a section of migration.md. Each regular expression must match once."""
-    [code] = [block.code for block in blocks(HANDBOOK / "migration.md") if block.section == section]
+    """The first code block of a section of migration.md. Each regular expression must match once."""
+    code = next(block.code for block in blocks(HANDBOOK / "migration.md") if block.section == section)
     for pattern, replacement in replacements.items():
         code, count = re.subn(pattern, str(replacement), code)
         assert count == 1, f"{pattern} in {code}"
