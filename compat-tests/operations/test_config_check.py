@@ -203,7 +203,11 @@ def test_file_for_another_machine_passes_with_a_reservation(sandbox):
 
 
 def test_missing_myid_names_the_line_of_this_machine(sandbox):
-    lines = {"server.1": "203.0.113.1:2888:3888", "server.2": "127.0.0.1:2888:3888", "server.3": "203.0.113.3:2888:3888"}
+    lines = {
+        "server.1": "203.0.113.1:2888:3888",
+        "server.2": "127.0.0.1:2888:3888",
+        "server.3": "203.0.113.3:2888:3888",
+    }
     server = sandbox.server(lines | {"initLimit": 10, "syncLimit": 5}, "ferrokeeper", start=False)
     server.configure()
     server.data.mkdir()
