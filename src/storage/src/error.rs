@@ -240,7 +240,8 @@ impl StorageError {
         matches!(self, Self::DiskFailed { .. } | Self::Poisoned { .. })
     }
 
-    /// What has happened, without the advice for a server that has stopped.
+    /// What has happened, without the advice for a server that has stopped. The advice to check a
+    /// failing disk stays, since it suits every reader.
     pub fn cause(&self) -> String {
         match self {
             Self::NoSpace { place, why } => format!("no space in {}: {why}", place.display()),
