@@ -1,5 +1,6 @@
 """`ferrokeeper trial` on one recording of a Java server: as it is, with planted differences, and damaged."""
 
+import json
 import random
 import re
 import shutil
@@ -190,6 +191,19 @@ def test_leaves_a_container_the_memory_that_java_uses(sandbox, recorded):
     container = ["unshare", "-m", "sh", "-c", 'mount --bind "$0" /sys/fs/cgroup && exec "$@"', cgroup]
     done = sandbox.run([*container, FERROKEEPER, "trial", recorded.config, "--for", "60s"], check=False)
     assert "needs more than 2 MiB" in done.stderr
+
+
+@pytest.mark.mounts
+@pytest.mark.parametrize(("log_mib", "may_purge"), [(1, False), (40, True)])
+def test_warns_if_old_files_may_be_purged(sandbox, recorded, log_mib, may_purge):
+    data, config = sandbox.directory("data"), sandbox.path / "zoo.cfg"
+    config.write_text(f"dataDir={data}\nclientPort={recorded.server.port}\n")
+    # Java pads its logs with zeros.
+    prepare = 'mount -t tmpfs -o size=64m none "$0"; cp -r "$1"/. "$0"; fallocate -l "$2" "$0"/version-2/log.1'
+    disk = ["unshare", "-m", "sh", "-ec", f'{prepare}; shift 2; exec "$@"', data, recorded.server.data, f"{log_mib}M"]
+    done = sandbox.run([*disk, FERROKEEPER, "trial", config, "--output", "json"], check=False)
+    steps = json.loads(done.stdout)["steps"]
+    assert any("may purge the oldest" in step for step in steps) == may_purge, steps
 
 
 # -- other shapes of the capture --

@@ -12,8 +12,6 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use base::ids::Zxid;
-
 use super::layout::{Directory, Layout};
 use crate::{StorageConfig, StorageError, java, warn_or_exit};
 
@@ -215,29 +213,47 @@ impl DiskBudget {
     }
 }
 
+/// Whether old snapshots and logs take more space than their disks have to spare.
+/// `log_spare_bytes` is `None` if the logs are on the disk of the snapshots.
+pub(crate) fn exceeds_spare_space(
+    history: [Vec<PathBuf>; 2],
+    spare_bytes: u64,
+    log_spare_bytes: Option<u64>,
+) -> bool {
+    let [snapshots, logs] = history.map(bytes_of);
+    match log_spare_bytes {
+        None => snapshots + logs > spare_bytes,
+        Some(log_spare_bytes) => snapshots > spare_bytes || logs > log_spare_bytes,
+    }
+}
+
 /// Whether a server that starts on Java's files, with a tree of `tree_bytes`, may soon purge some
-/// of them for lack of space.
-///
-/// They all become old files with the server's first snapshot. Besides that snapshot, the server
-/// needs space for the next one, for the state and its compaction, and for the ballast.
+/// of them for lack of space. They all become old files with the server's first snapshots.
 pub fn is_short_of_space_for_history(
     config: &StorageConfig,
     tree_bytes: u64,
 ) -> Result<bool, StorageError> {
-    let history = java::obsolete(&config.data_dir, &config.data_log_dir, Zxid::MAX)?;
-    let [snapshots, logs] = history.map(bytes_of);
-    let exceeds = |dir: &Path, old_bytes: u64, needed_bytes: u64| {
+    /// The first snapshot, the next one, the state, and the state's compaction.
+    const TREE_COPIES: u64 = 4;
+
+    let history = [
+        java::all_snapshots(&config.data_dir)?,
+        java::logs(&config.data_log_dir)?,
+    ]
+    .map(|files| files.into_iter().map(|(_, path)| path).collect());
+    let spare_beside = |dir: &Path, needed_bytes: u64| {
         let disk = DiskBudget::of(dir);
-        let left = disk.headroom(needed_bytes + disk.ballast_bytes());
-        old_bytes > left.spare_bytes()
+        disk.headroom(needed_bytes + disk.ballast_bytes())
+            .spare_bytes()
     };
 
     let Layout { data, log } = Layout::of(config);
-    Ok(if is_same_disk(&data.files, &log.files) {
-        exceeds(&data.files, snapshots + logs, 4 * tree_bytes)
-    } else {
-        exceeds(&data.files, snapshots, 4 * tree_bytes) || exceeds(&log.files, logs, 0)
-    })
+    let is_log_apart = !is_same_disk(&data.files, &log.files);
+    Ok(exceeds_spare_space(
+        history,
+        spare_beside(&data.files, TREE_COPIES * tree_bytes),
+        is_log_apart.then(|| spare_beside(&log.files, 0)),
+    ))
 }
 
 /// The total size of the files that exist.

@@ -337,12 +337,12 @@ impl Files {
     /// Whether the files that the snapshot `newest` does not need take more space than is spare.
     pub fn is_history_too_large(&self, newest: Zxid) -> Result<bool, StorageError> {
         let SharedFiles { config, log, .. } = &*self.0;
-        let history = java::obsolete(&config.data_dir, &config.data_log_dir, newest)?;
-        let [snapshots, logs] = history.map(budget::bytes_of);
-        Ok(match self.0.other_disk {
-            None => snapshots + logs > self.spare_bytes(),
-            Some(_) => snapshots > self.spare_bytes() || logs > log.left().spare_bytes(),
-        })
+        let is_log_apart = self.0.other_disk.is_some();
+        Ok(budget::exceeds_spare_space(
+            java::obsolete(&config.data_dir, &config.data_log_dir, newest)?,
+            self.spare_bytes(),
+            is_log_apart.then(|| log.left().spare_bytes()),
+        ))
     }
 
     /// Whether a snapshot would free more space than is spare: the `log_bytes` since the snapshot

@@ -261,6 +261,30 @@ fn purge_of_old_files_is_predicted_before_the_first_start() {
 
 #[test]
 #[ignore = "needs a mount namespace"]
+fn purge_of_the_newest_log_is_predicted_on_either_disk() {
+    on_small_disk(&[LogDir::Same, LogDir::Apart], |server, disk| {
+        let config = StorageConfig {
+            data_dir: server.config.data_log_dir.clone(),
+            data_log_dir: disk.dir.path().to_owned(),
+            ..server.config.clone()
+        };
+        for dir in [&config.data_dir, &config.data_log_dir] {
+            fs::create_dir_all(dir.join("version-2")).unwrap();
+        }
+        let log = config.data_log_dir.join("version-2/log.1");
+        fs::write(log, vec![1; 4 * MIB as usize]).unwrap();
+
+        for (free, is_short) in [(14, false), (12, true)] {
+            disk.leave(free * MIB);
+            let predicted = crate::is_short_of_space_for_history(&config, 0);
+            assert_eq!(predicted.unwrap(), is_short, "{free} MiB free");
+            disk.leave_all();
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs a mount namespace"]
 fn version_2_may_be_on_a_disk_of_its_own() {
     with_linked_version_2(|server| {
         server.open().append([1, 2]);
