@@ -11,6 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from harness.needs import UNSHARE_MOUNTS
 from harness.project import FERROKEEPER, SEED
 from harness.server import MAIN_CLASS
 from harness.wire import CHILDREN2, CREATE, DELETE, EXISTS, GET, MULTI, PING, SET, blob, create_body, text
@@ -193,14 +194,23 @@ def test_leaves_a_container_the_memory_that_java_uses(sandbox, recorded):
     assert "needs more than 2 MiB" in done.stderr
 
 
+# Copies the data directory $2 to a disk of 64 MiB at $1, and runs a command there. The log is first padded to $3 with
+# zeros, as Java pads it.
+ON_A_SMALL_DISK = """
+mount --types tmpfs --options size=64m none "$1"
+cp --recursive "$2"/. "$1"
+fallocate --length "$3" "$1"/version-2/log.1
+shift 3
+exec "$@"
+"""
+
+
 @pytest.mark.mounts
 @pytest.mark.parametrize(("log_mib", "may_purge"), [(1, False), (40, True)])
 def test_warns_if_old_files_may_be_purged(sandbox, recorded, log_mib, may_purge):
     data, config = sandbox.directory("data"), sandbox.path / "zoo.cfg"
     config.write_text(f"dataDir={data}\nclientPort={recorded.server.port}\n")
-    # Java pads its logs with zeros.
-    prepare = 'mount -t tmpfs -o size=64m none "$0"; cp -r "$1"/. "$0"; fallocate -l "$2" "$0"/version-2/log.1'
-    disk = ["unshare", "-m", "sh", "-ec", f'{prepare}; shift 2; exec "$@"', data, recorded.server.data, f"{log_mib}M"]
+    disk = [*UNSHARE_MOUNTS, "sh", "-ec", ON_A_SMALL_DISK, "sh", data, recorded.server.data, f"{log_mib}M"]
     done = sandbox.run([*disk, FERROKEEPER, "trial", config, "--output", "json"], check=False)
     steps = json.loads(done.stdout)["steps"]
     assert any("may purge the oldest" in step for step in steps) == may_purge, steps
